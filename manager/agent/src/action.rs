@@ -90,6 +90,7 @@ pub enum Action {
     StopCleanly {
         planned: Option<EpochReason>,
     },
+    EnableChecksums,
     RemoveVolume,
     PrepareUpgrade,
     Convert,
@@ -122,6 +123,7 @@ impl Action {
             Action::LimitWrites { .. } => Step::LimitWrites,
             Action::Checkpoint { .. } => Step::Checkpoint,
             Action::StopCleanly { .. } => Step::StopCleanly,
+            Action::EnableChecksums => Step::EnableChecksums,
             Action::RemoveVolume => Step::RemoveVolume,
             Action::PrepareUpgrade => Step::PrepareUpgrade,
             Action::Convert => Step::Convert,
@@ -137,6 +139,7 @@ impl Action {
             Action::CreateVolume
                 | Action::PrepareUpgrade
                 | Action::Convert
+                | Action::EnableChecksums
                 | Action::Clone { .. }
                 | Action::Rewind { .. }
         )

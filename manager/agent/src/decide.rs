@@ -136,6 +136,9 @@ fn stay_down(context: &MemberContext<'_>) -> Next {
         && seen.incarnation() == Some(member.current())
         && !cluster.holds_abandoned_data(seen);
     match seen.postgres {
+        PostgresSeen::Down { .. } if cluster.awaits_checksums(member.id) && seen.lacks_checksums => {
+            Next::act(Action::EnableChecksums)
+        }
         PostgresSeen::Down { .. } if is_released => Next::act(Action::RemoveVolume),
         _ => stop(context),
     }

@@ -308,6 +308,8 @@ pub enum MemberCommands {
         #[arg(long)]
         yes: bool,
     },
+    /// Turn data checksums on for one member. A leader hands over first. The member is down while all its pages are rewritten
+    Checksums(MemberActionArgs),
     /// Replace a member with a new one on another node. The old member leaves only after the new one is ready. To move
     /// a leader, switch over first. The old member's snapshots are deleted
     #[command(

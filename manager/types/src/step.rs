@@ -73,6 +73,8 @@ steps! {
     StopCleanly = "stop_cleanly",
     /// Load changed settings or certificates.
     Reload = "reload",
+    /// Run `pg_checksums` on a standby that is held down for it.
+    EnableChecksums = "enable_checksums",
     /// Remove the volume of a deleted cluster.
     RemoveVolume = "remove_volume",
     /// Run the new major version's `initdb` beside the data, and look for obstacles to the upgrade.

@@ -207,6 +207,7 @@ impl Member {
             findings: Vec::new(),
             following: None,
             trust_serial: 0,
+            lacks_checksums: false,
         }
     }
 

@@ -377,6 +377,7 @@ impl State {
             | Action::PrepareUpgrade
             | Action::Convert
             | Action::TakeDelta
+            | Action::EnableChecksums
             | Action::RemoveVolume => return false,
         }
         true

@@ -40,6 +40,7 @@ fn never_recorded(reason: EpochReason) -> Option<&'static str> {
 fn never_simulated(step: Step) -> Option<&'static str> {
     match step {
         _ if step.is_of_upgrade() => Some("only the runs of `--combined` upgrade a cluster"),
+        Step::EnableChecksums => Some("all simulated data has checksums"),
         Step::Reload => Some("certificates are not modelled, and settings are read at once"),
         _ => None,
     }

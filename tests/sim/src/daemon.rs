@@ -149,6 +149,7 @@ impl World {
             findings: Vec::new(),
             following: self.following_seen(n, cluster),
             trust_serial: 0,
+            lacks_checksums: false,
         }
     }
 

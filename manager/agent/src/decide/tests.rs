@@ -181,6 +181,7 @@ pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> M
         findings: vec![],
         following: None,
         trust_serial: 0,
+        lacks_checksums: false,
     }
 }
 pub(crate) fn standby(upstream: Option<(MemberId, u64)>, position: Option<Position>) -> PostgresSeen {

@@ -165,6 +165,7 @@ pub fn observations(record: &Record) -> Observations {
         findings: vec![],
         following: None,
         trust_serial: 0,
+        lacks_checksums: false,
     };
     let sender = |n: u128, behind: u64| SenderSeen {
         name: first_incarnation(n).to_string(),

@@ -61,6 +61,18 @@ async fn rebuild(State(app): State<App>, asked: AskedBoth, IfMatch(revision): If
     begin(&app, &asked, MemberAction::Rebuild, revision).await
 }
 
+/// Turns data checksums on for one member.
+///
+/// A leader hands over first. The member is down while all its pages are read and written. The request is refused if commits would wait.
+#[route(post, path = "/v1/clusters/{cluster}/members/{member}/checksums", tag = "members", operation_id = "enableMemberChecksums",
+    params(("cluster" = String, Path, description = "Name or id"), ("member" = String, Path, description = "Name or id"),
+        ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision")), responses(
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
+))]
+async fn checksums(State(app): State<App>, asked: AskedBoth, IfMatch(revision): IfMatch) -> Result<Response, Problem> {
+    begin(&app, &asked, MemberAction::Checksums, revision).await
+}
+
 /// Cancels a member's operation. A rebuild that has deleted the volume still copies the data.
 #[route(delete, path = "/v1/clusters/{cluster}/members/{member}/operation", tag = "members", operation_id = "cancelMemberOperation",
     params(("cluster" = String, Path, description = "Name or id"), ("member" = String, Path, description = "Name or id")), responses(
@@ -76,8 +88,8 @@ async fn cancel(State(app): State<App>, AskedBoth(cluster, member): AskedBoth) -
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct CheckParams {
-    /// `restart`, `stop`, `start` or `rebuild`. The default is `restart`.
-    #[param(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild)$")]
+    /// `restart`, `stop`, `start`, `rebuild` or `checksums`. The default is `restart`.
+    #[param(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild|checksums)$")]
     pub action: Option<MemberAction>,
 }
 

@@ -249,6 +249,7 @@ pub static ROUTES: &[Route] = &[
     by_hand::STOP.with(Operator, Cluster, Controller, Leader, Recorded),
     by_hand::START.with(Operator, Cluster, Controller, Free, Recorded),
     by_hand::REBUILD.with(Owner, Cluster, Controller, Leader, Recorded),
+    by_hand::CHECKSUMS.with(Operator, Cluster, Controller, Leader, Recorded),
     by_hand::CANCEL.with(Operator, Cluster, Controller, Free, Recorded),
     by_hand::CHECK.with(Viewer, Cluster, Controller, Free, Nothing),
     clusters::RESTART.with(Operator, Cluster, Controller, Postgres, Recorded),

@@ -21,7 +21,7 @@ pub struct OperationView {
     pub kind: OperationKind,
     /// Present if it acts on one member. The kind of a rebuild is `move_member`, and that of the others is `restart_cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild)$")]
+    #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild|checksums)$")]
     pub member_action: Option<MemberAction>,
     /// Kept even after the cluster is removed.
     pub cluster: ClusterRef,
@@ -129,10 +129,11 @@ fn describe_by_hand(cluster: &ClusterRecord, operation: OperationId) -> String {
             describe_progress(OperationKind::Switchover, cluster)
         }
         (MemberStage::Waiting, _) => format!("waiting until the cluster can spare {name}"),
+        (MemberStage::Held { .. }, MemberAction::Checksums) => format!("{name} is down while its pages get checksums"),
         (MemberStage::Held { .. }, _) => format!("{name} stops, and its volume is deleted"),
         (MemberStage::Begun, MemberAction::Stop) => format!("{name} is stopping"),
         (MemberStage::Begun, MemberAction::Rebuild) => format!("{name} is being copied"),
-        (MemberStage::Begun, MemberAction::Restart | MemberAction::Start) => {
+        (MemberStage::Begun, MemberAction::Restart | MemberAction::Start | MemberAction::Checksums) => {
             format!("waiting for {name} to start and catch up")
         }
     }

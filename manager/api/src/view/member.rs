@@ -44,7 +44,7 @@ pub struct MemberView {
     pub stopped: bool,
     /// The operator's action that is under way on this member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild)$")]
+    #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild|checksums)$")]
     pub action: Option<MemberAction>,
     /// The member that it should replicate from; `null` for the leader, and while there is no leader.
     pub upstream: Option<String>,

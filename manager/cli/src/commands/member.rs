@@ -1,4 +1,4 @@
-//! `pgstead member list`, `move`, `restart`, `stop`, `start` and `rebuild`.
+//! `pgstead member list`, `move`, `restart`, `stop`, `start`, `rebuild` and `checksums`.
 
 use super::dialog::{finish, show_check};
 use super::snapshot_loss::Leaving;
@@ -26,6 +26,7 @@ pub async fn run(command: &MemberCommands, client: &Client, screen: &mut Screen<
         MemberCommands::Restart(args) => act(MemberAction::Restart, args, true, client, screen).await,
         MemberCommands::Stop(args) => act(MemberAction::Stop, args, true, client, screen).await,
         MemberCommands::Start(args) => act(MemberAction::Start, args, true, client, screen).await,
+        MemberCommands::Checksums(args) => act(MemberAction::Checksums, args, true, client, screen).await,
         MemberCommands::Rebuild { args, yes } => act(MemberAction::Rebuild, args, *yes, client, screen).await,
     }
 }
@@ -48,12 +49,12 @@ async fn act(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let member = find(&args.name, client).await?;
-    let (cluster, id, name, verb) =
-        (member.cluster.id.to_string(), member.id.to_string(), &member.name, action.as_str());
+    let (cluster, id, name, verb) = (member.cluster.id.to_string(), member.id.to_string(), &member.name, action.noun());
     if args.cancel {
-        if let Some(other) = member.action.filter(|running| *running != action).map(MemberAction::as_str) {
+        if let Some(other) = member.action.filter(|running| *running != action) {
+            let (noun, other) = (other.noun(), other.as_str());
             let text = format!(
-                "no {verb} of {name} is under way, but a {other}; `pgstead member {other} {name} --cancel` cancels that"
+                "no {verb} of {name} is under way, but a {noun}; `pgstead member {other} {name} --cancel` cancels that"
             );
             return Err(Failure::new(Exit::Refused, text));
         }
@@ -90,6 +91,7 @@ async fn act(
         MemberAction::Stop => format!("{name} is stopped until you run `pgstead member start {name}`"),
         MemberAction::Start => format!("{name} runs again"),
         MemberAction::Rebuild => format!("{name} has a new copy of the data"),
+        MemberAction::Checksums => format!("{name} has data checksums"),
     };
     finish(client, &accepted, args.wait, screen, &done).await
 }

@@ -68,15 +68,16 @@ impl Action for Member {
                     (radio("action", "stop", verb, "Stop", "until it is started; it is not replaced"))
                     (radio("action", "start", verb, "Start", "a stopped member"))
                     (radio("action", "rebuild", verb, "Rebuild", "delete its volume, and copy the data anew"))
+                    (radio("action", "checksums", verb, "Checksums", "turn them on while it is down"))
                 }
             }
         });
         if member.action.is_some() {
             proposal.obstacle = visit.lacking_role("DELETE", "/v1/clusters/{cluster}/members/{member}/operation");
-            proposal.say(Tone::Info, &format!("The {verb} of {} is under way", member.name));
+            proposal.say(Tone::Info, &format!("The {} of {} is under way", action.noun(), member.name));
             proposal.add_words(&["--cancel"]);
             proposal.pinned.push(("cancel", "true".to_string()));
-            proposal.button = format!("Cancel the {verb}");
+            proposal.button = format!("Cancel the {}", action.noun());
             return Ok(proposal);
         }
         proposal.obstacle = visit.lacking_role("POST", &format!("/v1/clusters/{{cluster}}/members/{{member}}/{verb}"));
@@ -89,7 +90,10 @@ impl Action for Member {
         if action == MemberAction::Rebuild {
             proposal.loss = Some(format!("The volume of {} is deleted, with its snapshots.", member.name));
         }
-        proposal.button = format!("{}{} {}", verb[..1].to_uppercase(), &verb[1..], member.name);
+        proposal.button = match action {
+            MemberAction::Checksums => format!("Turn checksums on for {}", member.name),
+            _ => format!("{}{} {}", verb[..1].to_uppercase(), &verb[1..], member.name),
+        };
         Ok(proposal)
     }
 

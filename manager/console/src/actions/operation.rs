@@ -88,6 +88,7 @@ fn title(kind: OperationKind, purpose: &str) -> &'static str {
         OperationKind::Member(MemberAction::Stop) => "Stop of a member",
         OperationKind::Member(MemberAction::Start) => "Start of a member",
         OperationKind::Member(MemberAction::Rebuild) => "Rebuild of a member",
+        OperationKind::Member(MemberAction::Checksums) => "Checksum run of a member",
     }
 }
 

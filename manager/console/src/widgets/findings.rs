@@ -87,7 +87,7 @@ fn form_for(finding: &FindingView, command: &str) -> Option<(String, &'static st
         ["pgstead", "node", "maintain"] => {
             Some((format!("{}/maintain", paths::host(finding.node.as_deref()?)), "Maintenance…"))
         }
-        ["pgstead", "member", action @ ("start" | "rebuild")] => {
+        ["pgstead", "member", action @ ("start" | "rebuild" | "checksums")] => {
             let (form, label) = of_cluster("member", "One member…")?;
             Some((paths::with_query(&form, &[("member", finding.member.as_deref()?), ("action", action)]), label))
         }

@@ -45,7 +45,9 @@ impl Spared<'_> {
             (MemberAction::Restart, None) => {
                 Ok(Some(format!("no standby is spare, so commits wait while {name} restarts")))
             }
-            (MemberAction::Stop | MemberAction::Rebuild, _) if cluster.spec.durability == Durability::Available => {
+            (MemberAction::Stop | MemberAction::Rebuild | MemberAction::Checksums, _)
+                if cluster.spec.durability == Durability::Available =>
+            {
                 Ok(Some(format!("commits go on with fewer standbys than the spec asks for, until {name} is back")))
             }
             (_, Some(down)) => Err(format!(

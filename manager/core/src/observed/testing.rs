@@ -167,6 +167,7 @@ impl World {
             findings: Vec::new(),
             following: None,
             trust_serial: 0,
+            lacks_checksums: false,
         };
         let report = NodeReport {
             addresses: Default::default(),

@@ -2,6 +2,7 @@
 //!
 //! A leader hands over first. For a stop or a rebuild the member then leaves the sync set. A rebuild holds it down, and lets its node delete
 //! the volume while the others provably have the data. From there on it is a member that has lost its data, and is copied like one.
+//! The same hold lets a member's node turn checksums on (`docs/decisions/0145-data-as-it-comes.md`).
 
 use super::switchover_check::{Overrule, check_switchover};
 use crate::assessments::by_hand::Spared;
@@ -23,6 +24,8 @@ use std::time::Duration;
 
 /// The others count as healthy only after a while, and no report says when that is over.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// `pg_checksums` is given up after so many failures.
+const CHECKSUM_ATTEMPTS_MAX: u32 = 3;
 
 /// What the reports say about an action. The record has its own reasons to refuse one.
 pub fn check_by_hand(
@@ -44,6 +47,10 @@ pub fn check_by_hand(
         }
         (None, _) => return refuse(format!("the node of {name} is unreachable; start its daemon first")),
         (Some(_), MemberAction::Start) => return ActionCheck::default(),
+        (Some(report), MemberAction::Checksums) if !report.lacks_checksums => {
+            let has = if report.identity().is_some() { "checksums already" } else { "no complete data" };
+            return refuse(format!("{name} has {has}"));
+        }
         _ if cluster.members.len() == 1 => return warn(format!("the cluster serves no queries while {name} is down")),
         _ => {}
     }
@@ -140,6 +147,7 @@ pub(crate) fn plan(
         let spared = Spared { cluster, observed, policy, member, leader };
         let next = match task.stage {
             MemberStage::Waiting => prepare(&spared, memory, primary, task),
+            MemberStage::Held { .. } if task.action == MemberAction::Checksums => await_checksums(&spared),
             MemberStage::Held { released, .. } => release(&spared, released),
             MemberStage::Begun => finish(&spared, primary, task.action),
         };
@@ -153,7 +161,7 @@ pub(crate) fn plan(
                 ByHandStep::End { failure: Some(format!("it took too long: {why}")) }
             }
             Next::Wait(why) | Next::Work(why) => {
-                let text = format!("{} of {}: {why}", task.action.as_str(), member.name);
+                let text = format!("{} of {}: {why}", task.action.noun(), member.name);
                 let finding = Finding::info(FindingCode::MemberOperationWaits, text);
                 plan = plan.with(finding.on_cluster(cluster.id).on_member(member.id)).until(observed.now + LOOK_AGAIN);
                 continue;
@@ -188,14 +196,37 @@ fn prepare(spared: &Spared<'_>, memory: &Memory, primary: &PrimarySeen, task: Me
         return Next::Wait(format!("{} must stream first", awaited.name));
     }
     match task.action {
-        MemberAction::Stop | MemberAction::Rebuild if cluster.counts_on(member.id) => {
+        MemberAction::Stop | MemberAction::Rebuild | MemberAction::Checksums if cluster.counts_on(member.id) => {
             Next::Wait("it must leave the sync set first".to_string())
         }
+        MemberAction::Checksums => Next::Take(ByHandStep::Hold),
         MemberAction::Rebuild if spared.others_have_the_data(memory) => Next::Take(ByHandStep::Hold),
         MemberAction::Rebuild => {
             Next::Wait("the leader and enough standbys must have been healthy for a while".to_string())
         }
         MemberAction::Restart | MemberAction::Stop | MemberAction::Start => Next::Take(ByHandStep::Begin),
+    }
+}
+
+/// The run may take hours. It ends early if commits need the member, which then starts as it was.
+fn await_checksums(spared: &Spared<'_>) -> Next {
+    let Spared { cluster, observed, policy, member, .. } = *spared;
+    if let Err(why) = spared.judge(MemberAction::Checksums) {
+        return fail(why);
+    }
+    let Some(report) = observed.fresh(cluster, member.id, policy) else {
+        return Next::Wait("its node is unreachable".to_string());
+    };
+    if report.identity().is_some() && !report.lacks_checksums {
+        return Next::Take(ByHandStep::Begin);
+    }
+    let Some(working) = report.working.as_ref().filter(|working| working.step == Step::EnableChecksums) else {
+        return Next::Wait("it must stop first".to_string());
+    };
+    match &working.error {
+        Some(error) if working.attempt >= CHECKSUM_ATTEMPTS_MAX => fail(error.clone()),
+        Some(error) => Next::Wait(error.clone()),
+        None => Next::Work("its pages get checksums".to_string()),
     }
 }
 
@@ -242,6 +273,10 @@ fn finish(spared: &Spared<'_>, primary: &PrimarySeen, action: MemberAction) -> N
         report.working.as_ref().is_some_and(|it| matches!(it.step, Step::Clone | Step::Rewind) && it.error.is_none());
     let catches_up = report.as_standby().is_some_and(|it| it.receiver.is_some_and(|receiver| receiver.streaming));
     match () {
+        () if streams && action == MemberAction::Checksums && report.lacks_checksums => fail(format!(
+            "{} has no checksums after all; if it fell behind and was copied anew, raise slot_wal_budget and try again",
+            member.name
+        )),
         () if streams || leader == member.id => done,
         () if is_copied => Next::Work("it is being copied".to_string()),
         () if catches_up || is_starting(cluster, observed, policy, member.id) => {
@@ -386,6 +421,20 @@ mod tests {
         let mut world = world.report("c", |report| report.revision = revision);
         assert_eq!([step(&mut world), step(&mut world)], [Some(ByHandStep::End { failure: None }), None]);
         assert_eq!(world.findings(), ["member_stopped"]);
+    }
+
+    #[test]
+    fn a_member_is_held_until_it_has_checksums_or_commits_need_it() {
+        assert!(refused(&three(), "c", MemberAction::Checksums).contains("checksums already"));
+        let held = || {
+            let lacking = outside_the_set(three()).report("c", |report| report.lacks_checksums = true);
+            let mut world = asked(lacking, "c", MemberAction::Checksums);
+            assert_eq!([step(&mut world), step(&mut world)], [Some(ByHandStep::Hold), None]);
+            world.down("c", None).report("c", |report| report.lacks_checksums = true)
+        };
+        assert_eq!(step(&mut held()), None);
+        assert_eq!(step(&mut held().report("c", |report| report.lacks_checksums = false)), Some(ByHandStep::Begin));
+        assert!(matches!(step(&mut lost(held(), "b")), Some(ByHandStep::End { failure: Some(_) })));
     }
 
     #[test]

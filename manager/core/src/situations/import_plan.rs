@@ -128,10 +128,7 @@ impl ImportPlan {
     }
 
     fn check_storage(&mut self, facts: &SourceFacts) {
-        if !facts.tablespaces.is_empty() {
-            let remedy = "move their contents to pg_default and drop them, or use --logical";
-            self.refuse(format!("the source has tablespaces: {}", listed(&facts.tablespaces)), remedy);
-        }
+        self.note_about(&facts.tablespaces, "these tablespaces keep their names, and move into each member's volume");
         if !facts.databases.contains_key("postgres") {
             self.refuse("the source has no database postgres", "run CREATE DATABASE postgres there");
         }

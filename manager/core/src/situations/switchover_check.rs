@@ -208,7 +208,7 @@ pub fn check_switchover(
     if cluster.withdraws(member.id) {
         let why = match cluster.member_operation(member.id) {
             _ if cluster.is_stopped(member.id) => "is stopped".to_string(),
-            Some(task) if !cluster.is_away(member.id) => format!("has a {} under way", task.action.as_str()),
+            Some(task) if !cluster.is_away(member.id) => format!("has a {} under way", task.action.noun()),
             _ => "is on a host that is in maintenance or shuts down".to_string(),
         };
         block(FindingCode::TargetLeaves, format!("{} {why}; choose another one", member.name));

@@ -322,6 +322,8 @@ words! {
         RecoveryKeyUnchecked = "recovery_key_unchecked",
         UnloggedChange = "unlogged_change",
         Tablespace = "tablespace",
+        TablespaceNotReplayed = "tablespace_not_replayed",
+        NoChecksums = "no_checksums",
         MemberDamaged = "member_damaged",
         TornVisibilityMap = "torn_visibility_map",
         RepositorySlotMissing = "repository_slot_missing",

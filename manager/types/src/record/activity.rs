@@ -236,6 +236,7 @@ impl Activity {
                         MemberAction::Stop => format!("with `pgstead member stop {member} --cancel`"),
                         MemberAction::Start => format!("with `pgstead member start {member} --cancel`"),
                         MemberAction::Rebuild => format!("with `pgstead member rebuild {member} --cancel`"),
+                        MemberAction::Checksums => format!("with `pgstead member checksums {member} --cancel`"),
                     };
                     format!("wait for it with `pgstead operation wait {}`, or cancel it {how}", task.operation)
                 }

@@ -97,6 +97,9 @@ pub struct MemberReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_volume_size: Option<Bytes>,
     pub data: DataSeen,
+    /// The data is complete, and its pages have no checksums. Members of one cluster can differ in this.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub lacks_checksums: bool,
     /// The promised epoch on the node's disk. The member streams only from the leader of this epoch or a newer one.
     pub promised: Epoch,
     /// The WAL position with which the member stands in the election of the epoch `promised`. It is set once the member can no longer

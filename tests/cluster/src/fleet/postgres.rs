@@ -209,6 +209,7 @@ fn without_volume(cluster: ClusterId, member: MemberId) -> MemberReport {
         session: 0,
         kept: BTreeSet::new(),
         trust_serial: 0,
+        lacks_checksums: false,
         following: None,
         troubles: Vec::new(),
         findings: Vec::new(),

@@ -189,6 +189,7 @@ impl World {
             Action::PrepareUpgrade | Action::Convert | Action::TakeDelta => {
                 unreachable!("only the members of other clusters are converted")
             }
+            Action::EnableChecksums => unreachable!("all simulated data has checksums"),
             Action::RemoveVolume => self.remove_volume(n, work),
         }
     }
@@ -325,6 +326,7 @@ fn needs_answers(action: &Action) -> bool {
         | Action::PrepareUpgrade
         | Action::Convert
         | Action::TakeDelta
+        | Action::EnableChecksums
         | Action::RemoveVolume => false,
     }
 }

@@ -277,7 +277,8 @@ impl World {
                 self.both(shown, old, Fault::NewRecord(node));
             }
             Draw::DaemonInStep => {
-                let steps = Vec::from_iter(Step::ALL.iter().filter(|step| !step.is_of_upgrade()));
+                let is_taken = |step: &&Step| !step.is_of_upgrade() && **step != Step::EnableChecksums;
+                let steps = Vec::from_iter(Step::ALL.iter().filter(is_taken));
                 let step = *steps[self.rng.below(steps.len() as u64) as usize];
                 let power = self.rng.chance(30);
                 self.at(self.now, Event::Fault(Fault::KillInStep { step, power }));

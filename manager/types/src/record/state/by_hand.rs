@@ -30,10 +30,12 @@ pub enum MemberAction {
     Start,
     /// Deletes the member's volume, and copies the data into a new one on the same node.
     Rebuild,
+    /// Holds the member down while `pg_checksums` gives its pages checksums.
+    Checksums,
 }
 
 impl MemberAction {
-    pub const ALL: [Self; 4] = [Self::Restart, Self::Stop, Self::Start, Self::Rebuild];
+    pub const ALL: [Self; 5] = [Self::Restart, Self::Stop, Self::Start, Self::Rebuild, Self::Checksums];
 
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -41,6 +43,15 @@ impl MemberAction {
             Self::Stop => "stop",
             Self::Start => "start",
             Self::Rebuild => "rebuild",
+            Self::Checksums => "checksums",
+        }
+    }
+
+    /// The action's name in a sentence, before "of" and the member.
+    pub const fn noun(self) -> &'static str {
+        match self {
+            Self::Checksums => "checksum run",
+            _ => self.as_str(),
         }
     }
 }
@@ -64,9 +75,10 @@ impl MemberOperation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberStage {
-    /// The member runs as before. For a stop or a rebuild, it leaves the sync set.
+    /// The member runs as before. For anything but a restart, it leaves the sync set.
     Waiting,
-    /// A member that is to be rebuilt stays down with its data. In any later epoch this counts as `Waiting`, so that it can promise.
+    /// The member stays down with its data, for a rebuild or for checksums. In any later epoch this counts as `Waiting`, so that it can
+    /// promise.
     Held {
         epoch: Epoch,
         /// Identifies the daemon process that may delete the volume. A daemon that starts later may have an outdated record.

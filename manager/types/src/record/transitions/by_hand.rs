@@ -28,7 +28,7 @@ impl ClusterRecord {
         self.planned.by_hand.away.contains(&member)
     }
 
-    /// Whether the member's Postgres must not run: it is stopped, or its volume is about to be deleted.
+    /// Whether the member's Postgres must not run: it is stopped, gets checksums, or its volume is about to be deleted.
     pub fn stays_down(&self, member: MemberId) -> bool {
         self.is_stopped(member)
             || self.member_operation(member).is_some_and(|it| matches!(it.stage, MemberStage::Held { .. }))
@@ -37,7 +37,8 @@ impl ClusterRecord {
     /// Whether the member is down by plan, or will be soon. It leaves the sync set if commits can do without it, and takes over from no leader.
     pub fn withdraws(&self, member: MemberId) -> bool {
         let is_to_stop = |it: MemberOperation| {
-            matches!(it.action, MemberAction::Stop | MemberAction::Rebuild) && it.stage != MemberStage::Begun
+            matches!(it.action, MemberAction::Stop | MemberAction::Rebuild | MemberAction::Checksums)
+                && it.stage != MemberStage::Begun
         };
         self.is_stopped(member) || self.is_away(member) || self.member_operation(member).is_some_and(is_to_stop)
     }
@@ -46,6 +47,12 @@ impl ClusterRecord {
     pub fn may_delete_volume(&self, member: MemberId, session: u64) -> bool {
         let released = MemberStage::Held { epoch: self.epoch, released: Some(session) };
         self.is_confirmed() && self.member_operation(member).is_some_and(|it| it.stage == released)
+    }
+
+    /// Whether the member is held down for `pg_checksums`.
+    pub fn awaits_checksums(&self, member: MemberId) -> bool {
+        self.member_operation(member)
+            .is_some_and(|it| it.action == MemberAction::Checksums && matches!(it.stage, MemberStage::Held { .. }))
     }
 
     /// Whether the member leads, or an election or a commit may count on it.
@@ -95,10 +102,10 @@ impl ClusterRecord {
                 self.request_switchover(task.switchover(), *to, outcome)?;
                 task.handed_over = true;
             }
-            (ByHandStep::Hold, MemberAction::Rebuild, MemberStage::Waiting) if is_spared => {
+            (ByHandStep::Hold, MemberAction::Rebuild | MemberAction::Checksums, MemberStage::Waiting) if is_spared => {
                 task.stage = MemberStage::Held { epoch: self.epoch, released: None };
             }
-            (ByHandStep::Release { session }, _, MemberStage::Held { epoch, .. }) if is_spared => {
+            (ByHandStep::Release { session }, MemberAction::Rebuild, MemberStage::Held { epoch, .. }) if is_spared => {
                 task.stage = MemberStage::Held { epoch, released: Some(*session) };
             }
             (ByHandStep::Retreat, _, MemberStage::Held { .. }) => task.stage = MemberStage::Waiting,
@@ -113,11 +120,12 @@ impl ClusterRecord {
                 self.planned.by_hand.stopped.insert(member);
                 task.stage = MemberStage::Begun;
             }
-            (ByHandStep::Begin, MemberAction::Rebuild, MemberStage::Waiting | MemberStage::Held { .. }) => {
+            (ByHandStep::Begin, MemberAction::Rebuild, MemberStage::Waiting | MemberStage::Held { .. })
+            | (ByHandStep::Begin, MemberAction::Checksums, MemberStage::Held { .. }) => {
                 self.planned.by_hand.stopped.remove(&member);
                 task.stage = MemberStage::Begun;
             }
-            _ => return Err(conflict(format!("the {} of {name} cannot take that step now", task.action.as_str()))),
+            _ => return Err(conflict(format!("the {} of {name} cannot take that step now", task.action.noun()))),
         }
         self.planned.by_hand.running.insert(member, task);
         Ok(())
@@ -145,7 +153,7 @@ impl ClusterRecord {
                     "{name} is not stopped; if it is down, `pgstead cluster show {cluster}` says why"
                 )));
             }
-            MemberAction::Restart | MemberAction::Stop if self.is_stopped(member) => {
+            MemberAction::Restart | MemberAction::Stop | MemberAction::Checksums if self.is_stopped(member) => {
                 return Err(conflict(format!("{name} is stopped; `pgstead member start {name}` starts it")));
             }
             _ if self.members.len() == 1 => {
@@ -164,11 +172,7 @@ impl ClusterRecord {
         let stage = if action == MemberAction::Start { MemberStage::Begun } else { MemberStage::Waiting };
         self.planned.by_hand.running.insert(member, MemberOperation { operation, action, handed_over: false, stage });
         outcome.start = Some((operation, OperationKind::Member(action)));
-        outcome.event_of(
-            member,
-            EventKind::MemberOperationRequested,
-            format!("{} of {name} requested", action.as_str()),
-        );
+        outcome.event_of(member, EventKind::MemberOperationRequested, format!("{} of {name} requested", action.noun()));
         Ok(())
     }
 
@@ -178,7 +182,7 @@ impl ClusterRecord {
         if task.action == MemberAction::Stop && failure == Some(CANCELLED) {
             self.planned.by_hand.stopped.remove(&member);
         }
-        let text = format!("{} of {}: {}", task.action.as_str(), self.member_name(member), outcome.result(failure));
+        let text = format!("{} of {}: {}", task.action.noun(), self.member_name(member), outcome.result(failure));
         let failure = failure.map(str::to_string);
         if self.switchover.as_ref().is_some_and(|held| held.operation == task.switchover() && !held.draining) {
             self.change(&ClusterChange::EndSwitchover { failure: failure.clone() }, outcome)?;
@@ -250,6 +254,18 @@ mod tests {
         change(&mut record, begin(2)).unwrap();
         let app = &record.clusters[&APP];
         assert!(app.epoch == Epoch(2) && !app.may_delete_volume(member(2), 7) && !app.stays_down(member(2)));
+    }
+
+    #[test]
+    fn a_hold_for_checksums_releases_no_volume_and_ends_with_its_epoch() {
+        let mut record = asked(2, MemberAction::Checksums);
+        assert!(step(&mut record, 2, ByHandStep::Hold).is_err(), "it counts");
+        leave_set(&mut record, 2);
+        step(&mut record, 2, ByHandStep::Hold).unwrap();
+        assert!(record.clusters[&APP].awaits_checksums(member(2)));
+        assert!(step(&mut record, 2, ByHandStep::Release { session: 7 }).is_err());
+        change(&mut record, begin(2)).unwrap();
+        assert!(!record.clusters[&APP].stays_down(member(2)));
     }
 
     #[test]

@@ -48,6 +48,8 @@ enum Operation {
     Fetch,
     /// The storage pools of all nodes are full. Tested in `faults::full_disk`.
     FullPools,
+    /// A member gets checksums. Tested in `checksums`.
+    Checksums,
 }
 
 /// Returns the cluster operations, such as a creation or a failover, whose tests make a daemon abort at the agent's step `step`.
@@ -77,6 +79,7 @@ fn operations(step: Step) -> &'static [Operation] {
         Step::Checkpoint => &[Switchover],
         Step::StopCleanly => &[Switchover],
         Step::Reload => &[Joining],
+        Step::EnableChecksums => &[Checksums],
         Step::RemoveVolume => &[Deletion],
         Step::PrepareUpgrade | Step::Convert | Step::TakeDelta => &[Upgrading],
     }
