@@ -33,6 +33,8 @@ pub struct Backup {
 pub struct Catalog {
     /// In the order of the WAL, whatever clocks have said.
     pub backups: Vec<Backup>,
+    /// The backups that nothing deletes.
+    pub kept: BTreeSet<BackupId>,
     /// Manifests that do not open.
     pub unreadable: Vec<String>,
     /// `FORMAT` or its copy, if it is missing or damaged.
@@ -93,6 +95,11 @@ impl Catalog {
         for folder in ["verified", "upgrade", "backups", "drafts", "packs", "alive", "wal", "tablespaces", "chain"] {
             objects.append(&mut archive.list(folder)?);
         }
+        let kept: BTreeSet<BackupId> = objects.keys().filter_map(|name| Manifest::parse_mark(name)).collect();
+        objects.retain(|name, _| Manifest::parse_mark(name).is_none());
+        // Retention may delete a manifest just after its backup was marked. The mark has a copy.
+        let copied: Vec<BackupId> =
+            kept.iter().copied().filter(|id| !objects.contains_key(&Manifest::name(*id))).collect();
         let within = |folder: &'static str| objects.keys().filter(move |name| name.starts_with(folder));
         let chain = match within("chain/").next_back() {
             Some(name) => archive.get_json(name)?,
@@ -106,6 +113,7 @@ impl Catalog {
         tablespaces.sort();
         let mut catalog = Self {
             backups: Vec::new(),
+            kept,
             unreadable: Vec::new(),
             origin: None,
             converted: None,
@@ -132,6 +140,14 @@ impl Catalog {
                 Some(manifest) => catalog.backups.push(Backup { flaw: catalog.flaw(&manifest), manifest }),
                 None => catalog.unreadable.push(archive.path(name)),
             }
+        }
+        for id in copied {
+            let copy = if_intact(Manifest::out_of_mark(archive, id))?;
+            match copy.and_then(|copy| serde_json::from_slice::<Manifest>(&copy).ok()) {
+                Some(manifest) => catalog.backups.push(Backup { flaw: catalog.flaw(&manifest), manifest }),
+                None => catalog.unreadable.push(archive.path(&Manifest::mark(id))),
+            }
+            catalog.objects.insert(Manifest::name(id), 0);
         }
         catalog.backups.sort_by_key(|backup| (backup.manifest.end, backup.manifest.finished));
         Ok(catalog)

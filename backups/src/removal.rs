@@ -7,7 +7,7 @@ use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
-use crate::retention::{Dated, backups_among, calc_unneeded, check_merged, unreadable};
+use crate::retention::{Dated, backups_among, calc_unneeded, check_merged, has_new_marks, unreadable};
 use crate::wal::piece::{Piece, calc_runs};
 use crate::work::{Progress, each};
 use pgstead_types::backups::{BackupSchedule, Moment, RecoveryWindow, Restorable};
@@ -63,6 +63,9 @@ pub fn remove(archive: &Archive, catalog: &Catalog, removal: &Removal, progress:
     archive.repository.check_writable()?;
     let kept = calc_without(catalog, &removal.names);
     check_merged(archive, &kept, removal.names.iter())?;
+    if has_new_marks(archive, catalog)? {
+        return Err(Error::Refused("a backup has been kept meanwhile, so nothing was deleted; try again".into()));
+    }
     progress.begin(removal.size);
     // Manifests go last. After an interruption they still name what is left, and the same command finishes the work.
     let (manifests, others): (Vec<_>, Vec<_>) = removal.names.iter().partition(|name| name.starts_with("backups/"));
@@ -80,6 +83,11 @@ fn calc_named(catalog: &Catalog, ids: &BTreeSet<BackupId>) -> Result<BTreeSet<St
     if let Some(id) = ids.iter().find(|id| !catalog.objects.contains_key(&Manifest::name(**id))) {
         return Err(Error::Refused(format!(
             "the repository has no backup {id} of this cluster; `pgstead backup list` shows them"
+        )));
+    }
+    if let Some(id) = ids.intersection(&catalog.kept).next() {
+        return Err(Error::Refused(format!(
+            "backup {id} is kept; to remove it, first run `pgstead backup keep CLUSTER {id} --undo`"
         )));
     }
     let all = || catalog.backups.iter().map(|backup| &backup.manifest);

@@ -164,7 +164,7 @@ impl Deletion {
         match (self, location.append_only) {
             (Self::Done, false) | (Self::Refused(_), true) => Ok(()),
             (Self::Done, true) => Err(Error::Refused(
-                "the hosts can delete objects there; use a bucket and an access key without s3:DeleteObject, or leave out --append-only"
+                "the hosts can delete objects there; use a bucket and an access key without the right to delete (s3:DeleteObject in S3), or leave out --append-only"
                     .into(),
             )),
             (Self::Refused(error), false) => Err(Error::Refused(format!(

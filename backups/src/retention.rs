@@ -47,7 +47,7 @@ fn find_beyond<'a>(
 fn calc_scheduled(good: &[&Manifest], schedule: &BackupSchedule) -> BTreeSet<BackupId> {
     let mut kept = BTreeSet::new();
     for rule in schedule.rules() {
-        let period = |backup: &Manifest| backup.begun.since(Moment(0)).as_secs() / rule.every.as_secs();
+        let period = |backup: &Manifest| rule.period_of(backup.begun);
         let periods = good.chunk_by(|one, next| period(one) == period(next));
         kept.extend(periods.rev().take(rule.periods() as usize).map(|backups| backups[0].id));
     }
@@ -72,10 +72,16 @@ pub(crate) fn calc_unneeded(
     let origin = catalog.origin_with_delta().filter(|_| find_beyond(&good, schedule.interval(), window, now).is_none());
     let wal_begin = origin.map(|origin| catalog.chain.segment(origin.start).start).or(wal_begin);
     let mut needed: BTreeSet<String> = origin.iter().flat_map(|origin| origin.parts()).collect();
-    for backup in all.into_iter().filter(|backup| backup.end >= anchor.end || scheduled.contains(&backup.id)) {
+    let is_chosen = |id: &BackupId| scheduled.contains(id) || catalog.kept.contains(id);
+    for backup in all.into_iter().filter(|backup| backup.end >= anchor.end || is_chosen(&backup.id)) {
         needed.insert(Manifest::name(backup.id));
         needed.extend(backup.contents.packs.keys().map(|pack| pack.name()));
         needed.extend(catalog.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
+        // The rest of its WAL stays too, because somebody may put the missing piece back.
+        if catalog.kept.contains(&backup.id) && catalog.wal_for(backup, backup.end.lsn).is_none() {
+            let overlaps = |piece: &Piece| catalog.wal_begin(backup) < piece.to && piece.from < backup.end.lsn;
+            needed.extend(catalog.pieces().filter(overlaps).map(|piece| piece.name()));
+        }
     }
     needed.extend(catalog.alive().map(|alive| alive.name()));
     needed.extend(catalog.replayable_runs().iter().filter_map(|run| catalog.alive_in(run)).map(|alive| alive.name()));
@@ -115,6 +121,12 @@ pub(crate) fn check_merged<'a>(
     let mut merged: Vec<&Piece> = doomed.filter_map(|name| merged_into(&used, &Piece::parse(name)?)).collect();
     merged.dedup();
     each(&merged, |piece| piece.read(archive).map(drop)).map(drop)
+}
+
+/// Whether a backup was marked as kept after the catalog was read.
+pub(crate) fn has_new_marks(archive: &Archive, catalog: &Catalog) -> Result<bool> {
+    let stored = archive.list("backups")?;
+    Ok(stored.keys().filter_map(|name| Manifest::parse_mark(name)).any(|id| !catalog.kept.contains(&id)))
 }
 
 pub(crate) fn unreadable(manifest: &str) -> Error {
@@ -202,20 +214,39 @@ pub fn expire(
     now: Moment,
     progress: &Progress,
 ) -> Result<Expired> {
-    let catalog = Catalog::read(archive)?;
-    let expiry = Expiry::calc(&catalog, schedule, window, now)?;
-    let (expired, Expiry { unneeded, doomed, ripe }) = (expiry.summary(&catalog), expiry);
-    check_merged(archive, &catalog, doomed.iter())?;
+    loop {
+        if let Some(expired) = expire_from(archive, &Catalog::read(archive)?, (schedule, window), now, progress)? {
+            return Ok(expired);
+        }
+    }
+}
+
+/// `None` if a backup has been kept since the catalog was read, so that the work must begin again.
+pub(crate) fn expire_from(
+    archive: &Archive,
+    catalog: &Catalog,
+    (schedule, window): (&BackupSchedule, RecoveryWindow),
+    now: Moment,
+    progress: &Progress,
+) -> Result<Option<Expired>> {
+    let expiry = Expiry::calc(catalog, schedule, window, now)?;
+    let (expired, Expiry { unneeded, doomed, ripe }) = (expiry.summary(catalog), expiry);
+    check_merged(archive, catalog, doomed.iter())?;
 
     // Manifests go first and lists last, so an interruption leaves only litter that is still listed.
-    let (manifests, others) = doomed.iter().partition(|name| name.starts_with("backups/"));
-    for names in [manifests, others, ripe] {
-        each(&names, |name| progress.check().and_then(|()| archive.delete(name)))?;
+    let (manifests, others): (Vec<_>, Vec<_>) = doomed.iter().partition(|name| name.starts_with("backups/"));
+    let delete = |names: &[&String]| each(names, |name| progress.check().and_then(|()| archive.delete(name)));
+    delete(&manifests)?;
+    // This look must come after the manifests are gone. `keep` says why.
+    if !doomed.is_empty() && has_new_marks(archive, catalog)? {
+        return Ok(None);
     }
+    delete(&others)?;
+    delete(&ripe)?;
     let is_listed = |name: &String| catalog.going.values().any(|list| list.at <= now && list.names.contains(name));
     let names: BTreeSet<String> = unneeded.iter().filter(|name| !is_listed(name)).cloned().collect();
     if !names.is_empty() {
         archive.put(&format!("going/{}", Uuid::now_v7()), &json(&Noted { at: now, names }))?;
     }
-    Ok(expired)
+    Ok(Some(expired))
 }

@@ -1,13 +1,13 @@
 //! Objects by name, in a folder or a bucket. They are created and deleted, never changed.
 
+use crate::bucket::{azure, google, s3};
 use crate::error::{Error, Result};
-use crate::s3;
 use crate::store_failure::{Answer, failure};
 use futures::TryStreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
-use pgstead_types::backups::{Location, Place};
+use pgstead_types::backups::{Location, Place, Service};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -40,6 +40,7 @@ pub struct Objects {
     inner: Box<dyn ObjectStore>,
     /// A folder needs none: its calls block.
     network: Option<&'static Runtime>,
+    azure: Option<azure::Deleter>,
 }
 
 impl Objects {
@@ -49,12 +50,20 @@ impl Objects {
             Place::Folder(path) if std::fs::exists(path).is_ok_and(|is| !is) => Err(Error::NotTheOne),
             Place::Folder(path) => {
                 let folder = LocalFileSystem::new_with_prefix(path).map_err(failed)?.with_fsync(true);
-                Ok(Self { inner: Box::new(folder), network: None })
+                Ok(Self { inner: Box::new(folder), network: None, azure: None })
             }
-            Place::Bucket { bucket, prefix, key } => {
+            Place::Bucket { service, bucket, prefix, key } => {
                 let network =
                     NETWORK.as_ref().map_err(|error| Error::Refused(format!("cannot start threads: {error}")))?;
-                Ok(Self { inner: s3::open(location, bucket, prefix, key)?, network: Some(network) })
+                let (inner, azure) = match service {
+                    Service::S3 => (s3::open(location, bucket, prefix, key)?, None),
+                    Service::Google => (google::open(location, bucket, prefix, key)?, None),
+                    Service::Azure { account } => {
+                        let (inner, deleter) = azure::open(location, (account, bucket, prefix), key)?;
+                        (inner, Some(deleter))
+                    }
+                };
+                Ok(Self { inner, network: Some(network), azure })
             }
         }
     }
@@ -70,7 +79,7 @@ impl Objects {
 /// A missing bucket is a 404 too.
 fn is_missing_object(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. })
-        && Answer::of(error).is_none_or(|answer| answer.code != "NoSuchBucket")
+        && Answer::of(error).is_none_or(|answer| !matches!(answer.code.as_str(), "NoSuchBucket" | "ContainerNotFound"))
 }
 
 impl Store for Objects {
@@ -78,6 +87,10 @@ impl Store for Objects {
         match self.wait(self.inner.put_opts(&name.into(), bytes.into(), PutMode::Create.into())) {
             Ok(_) => Ok(Created::Now),
             Err(object_store::Error::AlreadyExists { .. }) => Ok(Created::Before),
+            // For a key that may create but not overwrite, Azure and Google may check that right before the condition.
+            Err(object_store::Error::PermissionDenied { .. }) if self.wait(self.inner.head(&name.into())).is_ok() => {
+                Ok(Created::Before)
+            }
             Err(error) => Err(failure("write", name, error)),
         }
     }
@@ -96,18 +109,25 @@ impl Store for Objects {
     }
 
     fn list(&self, folder: &str, after: &str) -> Result<Listing> {
-        let listed = self.wait(async {
+        let listed: object_store::Result<Listing> = self.wait(async {
             let objects = match after {
                 "" => self.inner.list(Some(&folder.into())),
                 _ => self.inner.list_with_offset(Some(&folder.into()), &after.into()),
             };
             objects.map_ok(|object| (object.location.to_string(), object.size)).try_collect().await
         });
-        listed.map_err(|error| failure("list", folder, error))
+        let mut listed = listed.map_err(|error| failure("list", folder, error))?;
+        // Some servers for Azure's protocol ignore the offset.
+        listed.retain(|name, _| name.as_str() > after);
+        Ok(listed)
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        match self.wait(self.inner.delete(&name.into())) {
+        let deleted = match &self.azure {
+            Some(azure) => self.wait(azure.delete(name)),
+            None => self.wait(self.inner.delete(&name.into())),
+        };
+        match deleted {
             Err(error) if !is_missing_object(&error) => Err(failure("delete", name, error)),
             _ => Ok(()),
         }

@@ -2,8 +2,8 @@
 //!
 //! The library keeps its error types private, so their texts are read. An answer's XML is never shown: it may repeat a session token.
 
+use crate::bucket::host_key::NoKey;
 use crate::error::Error;
-use crate::s3::host_key::NoKey;
 use rustix::io::Errno;
 use std::error::Error as StdError;
 
@@ -12,7 +12,7 @@ const WHY_CHARS_MAX: usize = 500;
 const MESSAGE_CHARS_MAX: usize = 200;
 const MAKE_ROOM: &str = "the store is full; enlarge it, or make room with `pgstead backup remove`";
 
-/// An error response of S3.
+/// An error response. All three services give the same elements.
 pub struct Answer {
     /// Such as `403 Forbidden`.
     status: String,
@@ -26,7 +26,9 @@ impl Answer {
         let (status, body) = text.split_once("non-2xx status code: ")?.1.split_once(':')?;
         let element = |name: &str| -> String {
             let inner = body.split_once(&format!("<{name}>")).and_then(|(_, rest)| rest.split('<').next());
-            inner.unwrap_or_default().trim().trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX).collect()
+            // Azure adds lines with the request's id and time.
+            let line = inner.and_then(|inner| inner.trim().lines().next()).unwrap_or_default();
+            line.trim().trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX).collect()
         };
         Some(Self { status: status.to_string(), code: element("Code"), message: element("Message") })
     }
@@ -34,7 +36,9 @@ impl Answer {
     /// A 403 with another code may be about the key or the clock, or come from a proxy. That proves nothing about the right to
     /// delete. Readers rule those causes out by reading `FORMAT`.
     fn is_denial(&self, doing: &str) -> bool {
-        self.status.starts_with("403") && (doing == "read" || self.code == "AccessDenied")
+        let lacks_right = matches!(self.code.as_str(), "AccessDenied" | "AuthorizationPermissionMismatch");
+        (self.status.starts_with("403") && (doing == "read" || lacks_right))
+            || (doing == "read" && matches!(self.code.as_str(), "BlobArchived" | "BlobBeingRehydrated"))
     }
 
     fn remedy(&self) -> &'static str {
@@ -51,7 +55,18 @@ impl Answer {
                 "add the repository with --virtual-hosted"
             }
             "AccessDenied" => "check the rights of the access key, and the bucket's policy",
-            "InvalidObjectState" => "the object is archived; restore it in the store, and change the life-cycle rule",
+            "ContainerNotFound" => "check the container's name and the endpoint, or create the container",
+            "AuthenticationFailed" | "InvalidAuthenticationInfo" | "AuthenticationRequired" => {
+                "check that the key or token is right and has not expired, and check the clock of this host"
+            }
+            "AuthorizationPermissionMismatch" => "check the permissions of the SAS token, or the identity's role",
+            "AuthorizationFailure" => "check the key, and that the account's firewall admits this host",
+            "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold" | "RetentionPolicyNotMet" => {
+                "the store's lock forbids this; use a key that cannot delete, with --append-only"
+            }
+            "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated" => {
+                "the object is archived; restore it in the store, and change the life-cycle rule"
+            }
             "QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded" => MAKE_ROOM,
             _ if self.status.starts_with("507") => MAKE_ROOM,
             _ if self.status.starts_with('5') => "check the store and its log",
@@ -99,6 +114,9 @@ fn explain(whole: &str, root: &str, errno: Option<Errno>) -> String {
         _ if root.contains("invalid peer certificate") => format!(
             "the store's certificate is refused ({root}); give its CA, or the self-signed certificate itself, with --ca-file. A CA's certificate for the store must name the endpoint's host"
         ),
+        _ if root.contains("timed out") || root.contains("deadline has elapsed") => {
+            "the store did not answer in time; check the store, and the network between it and this host".into()
+        }
         _ if whole.contains("redirect without LOCATION") => "the store redirects the request; check --region".into(),
         _ => {
             let cause = if whole.contains(&root) { String::new() } else { format!(": {root}") };

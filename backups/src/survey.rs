@@ -1,8 +1,8 @@
 //! Looks at a place without a key, before a repository is created or opened there. It writes nothing.
 
+use crate::bucket::s3::has_two_spellings;
 use crate::error::{Error, Result};
 use crate::format::{Copies, check_no_backups};
-use crate::s3::has_two_spellings;
 use crate::store::{Objects, Store};
 use pgstead_types::RepositoryId;
 use pgstead_types::backups::Location;

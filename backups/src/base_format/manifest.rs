@@ -3,7 +3,7 @@
 use super::pack::{Frame, Packs};
 use super::pages::PAGE;
 use crate::error::{Error, Result};
-use crate::repository::Archive;
+use crate::repository::{Archive, json};
 use crate::seal::base64_text;
 use crate::wal::touched::Relation;
 use pgstead_types::backups::Moment;
@@ -39,6 +39,33 @@ impl Manifest {
     pub(crate) fn name(id: BackupId) -> String {
         format!("backups/{id}")
     }
+
+    /// The name of the mark of a backup that is kept. A build without marks takes it for a manifest that it cannot read, and then
+    /// deletes nothing.
+    pub(crate) fn mark(id: BackupId) -> String {
+        format!("backups/{id}-kept")
+    }
+
+    pub(crate) fn parse_mark(name: &str) -> Option<BackupId> {
+        name.strip_prefix("backups/")?.strip_suffix("-kept")?.parse().ok()
+    }
+
+    /// The content of a mark: the stored manifest, with the key `kept` in place of `id`.
+    pub(crate) fn as_mark(archive: &Archive, id: BackupId) -> Result<Vec<u8>> {
+        with_key_renamed(archive, &Self::name(id), ["id", "kept"])
+    }
+
+    /// The stored manifest, from the copy in its mark.
+    pub(crate) fn out_of_mark(archive: &Archive, id: BackupId) -> Result<Vec<u8>> {
+        with_key_renamed(archive, &Self::mark(id), ["kept", "id"])
+    }
+}
+
+fn with_key_renamed(archive: &Archive, name: &str, [old, new]: [&str; 2]) -> Result<Vec<u8>> {
+    let mut stored: serde_json::Value = archive.get_json(name)?;
+    let value = stored.as_object_mut().and_then(|fields| fields.remove(old));
+    stored[new] = value.ok_or_else(|| Error::damaged(&archive.path(name), format!("it has no {old}")))?;
+    Ok(json(&stored))
 }
 
 /// The files of a backup.

@@ -8,6 +8,7 @@ mod faults;
 mod filling;
 mod following;
 mod format;
+mod keeping;
 mod key_copies;
 mod lost_pages;
 mod memory;

@@ -76,13 +76,15 @@ pub enum JobAsked {
 #[serde(deny_unknown_fields)]
 pub struct AddRepository {
     pub name: String,
-    /// An absolute path that every host has mounted, or `s3://bucket/prefix`.
+    /// An absolute path that every host has mounted, `s3://bucket/prefix`, `gs://bucket/prefix`, or `azure://account/container/prefix`.
     pub url: String,
-    /// The URL of a store other than Amazon's.
+    /// The URL of a store other than the public cloud's.
     pub endpoint: Option<String>,
-    /// `us-east-1` if absent.
+    /// Only for S3; `us-east-1` if absent.
     pub region: Option<String>,
+    /// For Azure, the storage account. For Google, the address of the service account.
     pub access_key_id: Option<String>,
+    /// For Azure, the account's key or a SAS token. For Google, the text of the service account's key file.
     #[schema(value_type = Option<String>)]
     pub secret_access_key: Option<Secret>,
     /// The key printed by `pgstead repository new-key`, or `none` for an unencrypted repository. It is not stored.

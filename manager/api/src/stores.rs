@@ -2,7 +2,7 @@
 
 use crate::backend_answers::rejected::Rejected;
 use crate::schema::ToSchema;
-use crate::view::{JobView, PreviewView, RemovalView, RepairView};
+use crate::view::{ArchiveView, JobView, PreviewView, RemovalView, RepairView};
 use async_trait::async_trait;
 use pgstead_types::backups::{BackupSchedule, Credentials, Location, RecoveryKey, RecoveryWindow};
 use pgstead_types::{BackupId, Secret};
@@ -18,12 +18,28 @@ pub trait StoreService {
     async fn plan_removal(&self, source: &str, asked: PlanRemoval) -> Result<Vec<RemovalView>, Rejected>;
     /// Begins the job unless that id is known, and waits a second for its end.
     async fn remove_backups(&self, source: String, id: BackupId, asked: RemoveBackups) -> Result<JobView, Rejected>;
+    /// Returns the archive that has the backup, with only that backup in it.
+    async fn keep_backup(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        id: BackupId,
+        how_long: Keep,
+    ) -> Result<ArchiveView, Rejected>;
+}
+
+/// How long a backup stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keep {
+    Forever,
+    ByPolicy,
 }
 
 /// A change of how the hosts reach a repository. An absent field keeps its value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UpdateRepository {
+    /// With `secret_access_key`: as for a new repository.
     pub access_key_id: Option<String>,
     #[schema(value_type = Option<String>)]
     pub secret_access_key: Option<Secret>,

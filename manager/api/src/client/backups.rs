@@ -4,7 +4,7 @@ use super::answer::parse;
 use super::{Ask, COPY_TIMEOUT, Client, ClientError};
 use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
 use crate::percent::encode;
-use crate::stores::{PlanRemoval, RemoveBackups, RepairRepository, UpdateRepository};
+use crate::stores::{Keep, PlanRemoval, RemoveBackups, RepairRepository, UpdateRepository};
 use crate::view::{
     ArchiveView, BackupDetailView, JobView, PreviewView, ReachView, RemovalView, RepairView, RepositoryView,
     RestorePointView, RestoreView,
@@ -75,6 +75,18 @@ impl Client {
         let only = repository.map(|name| format!("?repository={}", encode(name))).unwrap_or_default();
         let id = id.map_or_else(|| "newest".to_string(), |id| id.to_string());
         parse(self.answer(slow(Method::GET, &format!("/v1/clusters/{}/backups/{id}{only}", encode(cluster)))).await?)
+    }
+
+    pub async fn keep_backup(
+        &self,
+        cluster: &str,
+        repository: Option<&str>,
+        id: BackupId,
+        how_long: Keep,
+    ) -> Result<ArchiveView, ClientError> {
+        let only = repository.map(|name| format!("?repository={}", encode(name))).unwrap_or_default();
+        let method = if how_long == Keep::Forever { Method::PUT } else { Method::DELETE };
+        parse(self.answer(slow(method, &format!("/v1/clusters/{}/backups/{id}/keep{only}", encode(cluster)))).await?)
     }
 
     pub async fn take_backup(&self, cluster: &str, body: &TakeBackup) -> Result<JobView, ClientError> {

@@ -4,7 +4,7 @@ use super::Fake;
 use crate::backend::{Backend, Rejected};
 use crate::backups::{BackupService, JobAsked, RestoreBody, RestorePurpose};
 use crate::caller::Caller;
-use crate::stores::{PlanRemoval, RemoveBackups, StoreService, UpdateRepository};
+use crate::stores::{Keep, PlanRemoval, RemoveBackups, StoreService, UpdateRepository};
 use crate::view::{
     AcceptedView, ArchiveView, BackupDetailView, BackupView, ClusterRef, HeldClusterView, JobView, PreviewView,
     RangeView, ReachView, RemovalView, RepairView, RestoreView, RestoredView,
@@ -50,6 +50,9 @@ impl StoreService for Fake {
         no_store()
     }
     async fn remove_backups(&self, _: String, _: BackupId, _: RemoveBackups) -> Result<JobView, Rejected> {
+        no_store()
+    }
+    async fn keep_backup(&self, _: &str, _: Option<&str>, _: BackupId, _: Keep) -> Result<ArchiveView, Rejected> {
         no_store()
     }
 }
@@ -108,6 +111,7 @@ impl BackupService for Fake {
                 read_bytes: 1 << 26,
                 written_bytes: 1 << 24,
                 flaw: None,
+                kept: false,
             });
         }
         Ok(JobView { id, progress: "done".into(), result: Some(archive.clone()) })

@@ -9,6 +9,7 @@ use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster,
 use crate::problem::{Code, Problem};
 use crate::routing::route;
 use crate::schema::IntoParams;
+use crate::stores::Keep;
 use crate::view::{ArchiveView, BackupDetailView, JobView, RestorePointView, RestoreView};
 use axum::Json;
 use axum::extract::State;
@@ -61,6 +62,42 @@ async fn show(
 ) -> Result<Json<BackupDetailView>, Problem> {
     let id = (backup != "newest").then(|| backup.parse().map_err(|_| Problem::not_found("backup", &backup)));
     Ok(Json(app.backups()?.backup(&asked, params.repository.as_deref(), id.transpose()?).await?))
+}
+
+/// Keeps a backup, with the WAL that makes it consistent, until that is undone. Retention never deletes it.
+#[route(put, path = "/v1/clusters/{cluster}/backups/{backup}/keep", tag = "backups", operation_id = "keepBackup",
+    params(
+        ("cluster" = String, Path, description = "Name or id, even of a deleted cluster"),
+        ("backup" = String, Path, description = "Id"),
+        ListParams,
+    ), responses(
+    (status = 200, body = ArchiveView),
+))]
+async fn keep(
+    State(app): State<App>,
+    AskedBoth(asked, backup): AskedBoth,
+    Params(params): Params<ListParams>,
+) -> Result<Json<ArchiveView>, Problem> {
+    let id = backup.parse().map_err(|_| Problem::not_found("backup", &backup))?;
+    Ok(Json(app.backups()?.keep_backup(&asked, params.repository.as_deref(), id, Keep::Forever).await?))
+}
+
+/// Leaves a kept backup to retention again. If the policy does not keep it, it is deleted after 24 hours.
+#[route(delete, path = "/v1/clusters/{cluster}/backups/{backup}/keep", tag = "backups", operation_id = "releaseBackup",
+    params(
+        ("cluster" = String, Path, description = "Name or id, even of a deleted cluster"),
+        ("backup" = String, Path, description = "Id"),
+        ListParams,
+    ), responses(
+    (status = 200, body = ArchiveView),
+))]
+async fn release(
+    State(app): State<App>,
+    AskedBoth(asked, backup): AskedBoth,
+    Params(params): Params<ListParams>,
+) -> Result<Json<ArchiveView>, Problem> {
+    let id = backup.parse().map_err(|_| Problem::not_found("backup", &backup))?;
+    Ok(Json(app.backups()?.keep_backup(&asked, params.repository.as_deref(), id, Keep::ByPolicy).await?))
 }
 
 /// Takes a backup. Responds within seconds with the progress or the result.

@@ -298,6 +298,8 @@ pub static ROUTES: &[Route] = &[
     backups::TAKE.with(Operator, Cluster, Controller, Leader, Job("take backup")),
     backups::SHOW.with(Viewer, Archive, Controller, Free, Nothing),
     backups::VERIFY.with(Operator, Archive, Controller, Postgres, Nothing),
+    backups::KEEP.with(Operator, Archive, Controller, Free, Outside("keep backup")),
+    backups::RELEASE.with(Owner, Archive, Controller, Free, Outside("stop keeping backup")),
     removals::CHECK.with(Owner, Archive, Controller, Free, Nothing),
     removals::REMOVE.with(Owner, Archive, Controller, Free, Job("delete backups")),
     backups::RESTORE.with(Owner, Archive, Controller, Free, Recorded),

@@ -118,6 +118,9 @@ pub struct BackupView {
     pub written_bytes: u64,
     /// Why it cannot be restored.
     pub flaw: Option<String>,
+    /// Retention never deletes it.
+    #[serde(default)]
+    pub kept: bool,
 }
 
 /// One backup, with the specs that its repository has.

@@ -72,13 +72,13 @@ pub enum RepositoryCommands {
 
 #[derive(Args, Clone, Debug)]
 pub struct LocationArgs {
-    /// An absolute path that every host has mounted, or s3://bucket/prefix
+    /// An absolute path that every host has mounted, s3://bucket/prefix, gs://bucket/prefix, or azure://account/container/prefix
     #[arg(long)]
     pub url: String,
-    /// The URL of an S3 store other than Amazon's
+    /// The URL of a store other than the public cloud's
     #[arg(long, value_name = "URL")]
     pub endpoint: Option<String>,
-    /// The region of the bucket [default: us-east-1]
+    /// The region of an S3 bucket [default: us-east-1]
     #[arg(long)]
     pub region: Option<String>,
     /// Name the bucket in the host name (bucket.s3.example.com), and not in the path
@@ -96,7 +96,8 @@ pub struct LocationArgs {
 
 #[derive(Args, Clone, Debug)]
 pub struct AccessArgs {
-    /// A file with access_key_id, secret_access_key and perhaps session_token, or - for standard input. It is read once
+    /// A file with access_key_id, secret_access_key and perhaps session_token; for Azure with account_name, and account_key or
+    /// sas_token; for Google a service account's key file. - is standard input. It is read once
     #[arg(long, value_name = "FILE")]
     pub credentials_file: Option<PathBuf>,
     /// The absolute path of such a file beside node.toml on every host. It is read for each request, so another program can renew the key.
@@ -172,6 +173,16 @@ pub enum BackupCommands {
     },
     /// Read all backups and all WAL, even of a deleted cluster, and report what is damaged
     Verify(ArchiveArgs),
+    /// Keep a backup until you undo that. Retention never deletes it
+    Keep {
+        #[command(flatten)]
+        of: ArchiveArgs,
+        /// The id of the backup, as `pgstead backup list` shows it
+        backup: BackupId,
+        /// Leave the backup to retention again
+        #[arg(long)]
+        undo: bool,
+    },
     /// Delete backups at once, with the WAL that only they need. It works on a full store
     Remove(RemoveArgs),
     /// Create a restore point, for a restore with --named
@@ -354,7 +365,7 @@ pub struct BackupPolicyArgs {
     /// Send WAL and backups to these repositories, such as near,far; or none
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub repository: Vec<String>,
-    /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w". Units: min (or m), h, d, w, mo, y [new clusters: daily keep 14d]
+    /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w" or "daily at 02:00 keep 14d" (UTC). Units: min (or m), h, d, w, mo, y [new clusters: daily keep 14d]
     #[arg(long, value_name = "SCHEDULE")]
     pub backups: Option<BackupSchedule>,
     /// How far back point-in-time recovery reaches, in min (or m), h, d, w, mo or y [new clusters: 7d]

@@ -1,4 +1,4 @@
-//! `pgstead backup create`, `list`, `show`, `verify`, `mark` and `drill`.
+//! `pgstead backup create`, `list`, `show`, `verify`, `keep`, `mark` and `drill`.
 
 use super::{removal, restore};
 use crate::args::{ArchiveArgs, BackupCommands};
@@ -7,6 +7,7 @@ use crate::screen::Screen;
 use crate::{render, secret_file, wait};
 use pgstead_api::backups::{RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
 use pgstead_api::client::Client;
+use pgstead_api::stores::Keep;
 use pgstead_api::view::ArchiveView;
 use pgstead_api::{Code, SpecChange};
 
@@ -58,6 +59,15 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
             read.iter().find(is_bad).map_or(Ok(()), |bad| {
                 Err(Failure::failed(format!("backups or WAL in {} are missing or damaged; only the times above can be restored. Check the store", bad.repository)))
             })
+        }
+        BackupCommands::Keep { of, backup, undo } => {
+            let how_long = if *undo { Keep::ByPolicy } else { Keep::Forever };
+            let archive = client.keep_backup(&of.cluster, of.repository.as_deref(), *backup, how_long).await?;
+            let outcome = match how_long {
+                Keep::Forever => format!("is kept; restore it with --backup {backup}"),
+                Keep::ByPolicy => "is not kept; if the policy does not need it, retention deletes it in a day".into(),
+            };
+            screen.show(&archive, |archive, _| format!("backup {backup} in {} {outcome}", archive.repository))
         }
         BackupCommands::Remove(args) => removal::run(args, client, screen).await,
         BackupCommands::Mark { cluster, name } => screen

@@ -71,6 +71,7 @@ pub fn backup(view: &BackupDetailView, width: u16) -> String {
             format!("{}; {} read, {} written", Bytes(one.size_bytes), Bytes(one.read_bytes), Bytes(one.written_bytes)),
         ),
     ];
+    facts.extend(one.kept.then(|| ("kept", "retention never deletes it".to_string())));
     facts.extend(one.flaw.clone().map(|why| ("not restorable", why)));
     let mut parts = vec![pairs(facts, width), format!("SPEC AT THE BACKUP\n{}", spec(&view.spec))];
     if view.newest_spec != view.spec {
@@ -132,6 +133,7 @@ fn archive(view: &ArchiveView, width: u16) -> String {
     facts.extend(view.restorable.is_empty().then(|| ("restorable", "nothing".to_string())));
     facts.push(("stored", Bytes(view.stored_bytes).to_string()));
     facts.push(("verified", view.verified_at.clone().unwrap_or_else(|| "never".into())));
+    facts.extend(view.backups.iter().filter(|one| one.kept).map(|one| ("kept", format!("backup {}", one.id))));
     facts.extend(view.damaged.iter().map(|name| ("damaged", name.clone())));
     if view.damaged.iter().any(|name| name.starts_with("FORMAT")) {
         facts.push(("to do", format!("run `pgstead repository repair {}`", view.repository)));

@@ -61,6 +61,7 @@ fn add_backups(fake: &Fake, state: FleetState, now: WallTime) {
             read_bytes: 3 << 30,
             written_bytes: 900 << 20,
             flaw: None,
+            kept: false,
         };
         let range =
             |(from, until): &(i64, i64)| RangeView { from: ago(*from).to_string(), until: ago(*until).to_string() };

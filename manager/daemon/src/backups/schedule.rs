@@ -4,7 +4,7 @@ use super::detached_threads::stoppable;
 use super::shared_task_state::Keeper;
 use super::take_backup;
 use pgstead_backups::{Catalog, Progress, Reuse, expire, find_tablespaces, merge};
-use pgstead_types::backups::Moment;
+use pgstead_types::backups::{BackupSchedule, Moment};
 use pgstead_types::{BackupId, Tick, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,8 @@ pub async fn run(keeper: Arc<Keeper>) {
     let (mut verify_after, mut verify_failure) = (Tick::now(), None);
     while let Ok(cluster) = keeper.nodes.cluster(keeper.cluster) {
         let turn = keeper.turn.lock().await;
-        let next = ensure_backup(&keeper, cluster.spec.backups.interval()).await;
+        let next = ensure_backup(&keeper, &cluster.spec.backups).await;
+        let looked = Tick::now();
         keeper
             .summary
             .send_modify(|summary| summary.backup_failure = next.as_ref().err().map(|why| format!("{why:#}")));
@@ -43,6 +44,8 @@ pub async fn run(keeper: Arc<Keeper>) {
             keeper.summary.send_modify(|summary| summary.upkeep_failure = failure);
         }
         drop(turn);
+        // The upkeep may have taken long, and must not delay a backup that has a time of day.
+        let next = next.map(|left| left.saturating_sub(Tick::now().since(looked)));
         let pause = next.unwrap_or_else(|_| RETRY * (1 << (failures - 1).min(10))).min(CHECK_EVERY);
         let rescheduled = record.wait_until(|next| {
             next.clusters.get(&cluster.id).is_none_or(|now| now.spec.backups != cluster.spec.backups)
@@ -56,10 +59,9 @@ pub async fn run(keeper: Arc<Keeper>) {
 }
 
 /// Takes a backup if one is due. Returns the time until the next backup is due.
-async fn ensure_backup(keeper: &Keeper, interval: Duration) -> anyhow::Result<Duration> {
-    let left = |catalog: Catalog| {
-        catalog.current().and_then(|last| interval.checked_sub(last.begun.distance(WallTime::now().into())))
-    };
+async fn ensure_backup(keeper: &Keeper, schedule: &BackupSchedule) -> anyhow::Result<Duration> {
+    let left =
+        |catalog: Catalog| catalog.current().and_then(|last| schedule.time_left(last.begun, WallTime::now().into()));
     // Send WAL before listing, because a gap is visible only when the repository has WAL after it.
     let flushed = keeper.flush().await;
     let mut catalog = keeper.look().await?;

@@ -169,6 +169,7 @@ pub fn archive_view(record: &Record, cluster: ClusterId, repository: &str, catal
             read_bytes: manifest.contents.size.0.saturating_sub(manifest.contents.spared.0),
             written_bytes: manifest.contents.written.0,
             flaw: flaw.clone(),
+            kept: catalog.kept.contains(&manifest.id),
         }
     };
     let window = record.clusters.get(&cluster).map(|cluster| cluster.spec.recovery_window).unwrap_or_default();

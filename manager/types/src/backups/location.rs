@@ -1,49 +1,39 @@
-//! The location of a backup repository (a directory or an S3 bucket), and the credentials to access it.
+//! The location of a backup repository (a directory or a bucket), and where its access key comes from.
 
-use crate::Secret;
+use super::credentials::{Credentials, is_made_of};
 use serde::{Deserialize, Serialize};
-use std::str::FromStr;
 
 /// The size limit for the CA certificates of an S3 server. They are kept in the replicated record, which must stay small.
 const CA_BYTES_MAX: usize = 64 << 10;
-/// The size limit for an S3 session token, which goes into a request header. Amazon's tokens have about 1 kB.
-const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// The size limit for a repository's URL. S3 allows 1,024 bytes for an object's name, and the paths within a repository need some.
 const URL_BYTES_MAX: usize = 512;
+const EXPECTED: &str = "the URL names no repository; expected an absolute path such as /mnt/backups, s3://bucket/prefix, \
+    gs://bucket/prefix, or azure://account/container/prefix";
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Location {
-    /// An absolute path, or `s3://bucket/prefix`.
+    /// An absolute path, `s3://bucket/prefix`, `gs://bucket/prefix` or `azure://account/container/prefix`.
     pub url: String,
-    /// The URL of an S3 server other than Amazon's.
+    /// The URL of a server other than the public cloud's.
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub credentials: Option<Credentials>,
     /// The credentials cannot delete objects. Retention must run elsewhere, with other credentials.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub append_only: bool,
-    /// The path of a file on every host that holds the current S3 access key, or a command that prints the key. It replaces `credentials`.
+    /// The path of a file on every host that holds the current access key, or a command that prints the key. It replaces `credentials`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_credentials_file: Option<String>,
     /// S3 requests name the bucket in the host name, and not in the URL's path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_hosted: bool,
-    /// The only certificates that are trusted for the S3 server: those of CAs, or the server's own.
+    /// The only certificates that are trusted for the server: those of CAs, or the server's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_pem: Option<String>,
     /// S3 objects are stored under the URL's prefix exactly as written. Version 0.2.0 percent-encoded characters such as `~` and `ä` in
     /// the prefix. This flag is set only for a prefix that has such characters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub literal_prefix: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Credentials {
-    pub access_key_id: String,
-    pub secret_access_key: Secret,
-    /// Only a temporary access key has a session token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session_token: Option<Secret>,
 }
 
 /// Where the access key of a bucket comes from.
@@ -57,26 +47,30 @@ pub enum AccessKey<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Place<'a> {
     Folder(&'a str),
-    Bucket { bucket: &'a str, prefix: &'a str, key: AccessKey<'a> },
+    Bucket { service: Service<'a>, bucket: &'a str, prefix: &'a str, key: AccessKey<'a> },
 }
 
-/// True if the text has 1 to `URL_BYTES_MAX` bytes, and only ASCII letters, digits and the characters in `others`.
-fn is_made_of(text: &str, others: &str) -> bool {
-    (1..=URL_BYTES_MAX).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+/// The protocol of a bucket. Azure calls a bucket a container.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Service<'a> {
+    S3,
+    Azure { account: &'a str },
+    Google,
 }
 
-impl Credentials {
-    /// Refuses an S3 access key that cannot be put into a request header.
-    pub fn check(&self) -> Result<(), &'static str> {
-        if !is_made_of(&self.access_key_id, ".-_:@+=/$") {
-            return Err("the access key id is not valid; expected letters and digits without spaces");
-        }
-        let is_token = |token: &str| {
-            (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic())
-        };
-        match self.session_token.as_ref().is_none_or(|token| is_token(token.expose())) {
-            true => Ok(()),
-            false => Err("the session token is not valid; expected up to 16 KiB of ASCII without spaces"),
+impl Service<'_> {
+    /// Refuses a key of another service or account, so that it is never sent there.
+    pub fn check_key(self, key: &Credentials) -> Result<(), &'static str> {
+        key.check()?;
+        match self {
+            Self::S3 if key.is_service_account() => Err("this is a key for Google Cloud Storage; use a gs:// URL"),
+            Self::Azure { account } if key.access_key_id != account || key.session_token.is_some() => Err(
+                "the key is not for the account in the URL; expected azure://account/container/prefix, and a file with the same account_name, and with account_key or sas_token",
+            ),
+            Self::Google if !key.is_service_account() || key.session_token.is_some() => {
+                Err("gs:// needs the JSON key of a service account; HMAC keys are not supported")
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -91,19 +85,22 @@ impl Location {
             || self.credentials.as_ref().is_some_and(|key| key.session_token.is_some())
     }
 
+    /// True for a store that only builds with the record's format `OPERATOR` can reach.
+    pub fn is_azure_or_google(&self) -> bool {
+        self.url.starts_with("azure://") || self.url.starts_with("gs://")
+    }
+
     /// Validates the location. An error never repeats the URL, because people put passwords into URLs.
     pub fn place(&self) -> Result<Place<'_>, &'static str> {
-        const EXPECTED: &str =
-            "the URL names no repository; expected an absolute path such as /mnt/backups, or s3://bucket/prefix";
         if self.url.len() > URL_BYTES_MAX || self.url.contains(char::is_control) {
             return Err(EXPECTED);
         }
-        let Some(rest) = self.url.strip_prefix("s3://") else {
+        let Some((service, rest)) = self.service()? else {
             let path = self.url.strip_prefix("file://").unwrap_or(&self.url);
             return match (path.starts_with('/'), &self.endpoint, &self.region, &self.credentials) {
                 (true, None, None, None) if !self.has_safeguards() => Ok(Place::Folder(path)),
                 (true, ..) => Err(
-                    "a directory has no endpoint, region, credentials or certificates; leave out the options for S3",
+                    "a directory has no endpoint, region, credentials or certificates; leave out the options for buckets",
                 ),
                 (false, ..) => Err(EXPECTED),
             };
@@ -123,15 +120,36 @@ impl Location {
         if !self.region.as_deref().is_none_or(|region| is_made_of(region, "-_")) {
             return Err("the region is not valid; expected a name such as eu-central-1");
         }
+        if service != Service::S3 && (self.region.is_some() || self.virtual_hosted) {
+            return Err("only S3 takes --region and --virtual-hosted; leave them out");
+        }
+        // This also refuses a URL with a SAS token, which would be shown wherever the URL is.
+        if service != Service::S3 && !prefix.is_empty() && !is_made_of(prefix, ".-_/") {
+            return Err("the URL's prefix is not valid; expected only ASCII letters, digits, and the characters .-_/");
+        }
         self.check_ca()?;
-        Ok(Place::Bucket { bucket, prefix: prefix.trim_matches('/'), key: self.access_key()? })
+        Ok(Place::Bucket { service, bucket, prefix: prefix.trim_matches('/'), key: self.access_key(service)? })
     }
 
-    fn access_key(&self) -> Result<AccessKey<'_>, &'static str> {
+    /// The service, and the URL from the bucket on. `None` if the URL names no bucket.
+    fn service(&self) -> Result<Option<(Service<'_>, &str)>, &'static str> {
+        Ok(match self.url.split_once("://") {
+            Some(("s3", rest)) => Some((Service::S3, rest)),
+            Some(("gs", rest)) => Some((Service::Google, rest)),
+            Some(("azure", rest)) => {
+                let parts = rest.split_once('/').filter(|(account, _)| is_made_of(account, ""));
+                let (account, rest) = parts.ok_or(EXPECTED)?;
+                Some((Service::Azure { account }, rest))
+            }
+            _ => None,
+        })
+    }
+
+    fn access_key(&self, service: Service<'_>) -> Result<AccessKey<'_>, &'static str> {
         let is_path =
             |path: &str| path.starts_with('/') && path.len() <= URL_BYTES_MAX && !path.contains(char::is_control);
         match (&self.credentials, &self.host_credentials_file) {
-            (Some(credentials), None) => credentials.check().map(|()| AccessKey::Recorded(credentials)),
+            (Some(credentials), None) => service.check_key(credentials).map(|()| AccessKey::Recorded(credentials)),
             (None, Some(path)) if is_path(path) => Ok(AccessKey::HostFile(path)),
             (None, Some(_)) => Err("the hosts' credentials file is not valid; expected an absolute path"),
             (None, None) => {
@@ -154,32 +172,5 @@ impl Location {
             }
             _ => Ok(()),
         }
-    }
-}
-
-impl FromStr for Credentials {
-    type Err = String;
-
-    /// Parses S3 credentials from lines of `name = value`, as in TOML, in the credentials file of AWS or in an environment file.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let value = |wanted: &str| {
-            let pairs = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split_once('='));
-            let mut found = pairs.filter(|(name, _)| {
-                name.trim().to_lowercase().trim_start_matches("export ").trim_start_matches("aws_") == wanted
-            });
-            let value = found.next().and_then(|(_, value)| value.split_whitespace().next());
-            match found.next() {
-                None => Ok(value.map(|value| value.trim_matches(['"', '\'']).to_string())),
-                Some(_) => Err(format!("it has {wanted} twice; expected the key of one profile only")),
-            }
-        };
-        let required = |wanted: &str| {
-            value(wanted)?.ok_or_else(|| format!("it has no {wanted}; expected a line {wanted} = \"...\""))
-        };
-        Ok(Self {
-            access_key_id: required("access_key_id")?,
-            secret_access_key: Secret::new(required("secret_access_key")?),
-            session_token: value("session_token")?.filter(|token| !token.is_empty()).map(Secret::new),
-        })
     }
 }

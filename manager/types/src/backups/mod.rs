@@ -1,12 +1,14 @@
 //! Shared types for backups: repository locations, schedules, restore targets, and the state that nodes report.
 
+mod credentials;
 mod location;
 mod moment;
 mod note;
 mod policy;
 mod recovery_key;
 
-pub use location::{AccessKey, Credentials, Location, Place};
+pub use credentials::Credentials;
+pub use location::{AccessKey, Location, Place, Service};
 pub use moment::Moment;
 pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};

@@ -1,5 +1,6 @@
 //! The backup options of a spec: the schedule with its retention, the recovery window, and the interval of restore drills.
 
+use super::moment::Moment;
 use crate::spec_values::{from_text, snapshot_schedule};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -18,6 +19,8 @@ const EVERY_MIN: Duration = Duration::from_mins(5);
 /// The most backups that one rule may keep. Every listing reads the manifest of each backup.
 const KEPT_MAX: u64 = 1000;
 const RULES_MAX: usize = 5;
+/// In the order of the days since 1970-01-01.
+const WEEKDAYS: [&str; 7] = ["thursday", "friday", "saturday", "sunday", "monday", "tuesday", "wednesday"];
 
 /// Rules such as `daily keep 14d, weekly keep 8`. There is at least one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +29,8 @@ pub struct BackupSchedule(Vec<BackupRule>);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BackupRule {
     pub every: Duration,
+    /// For a rule with a time of day: how long after midnight UTC its periods begin. A week is counted from Thursday.
+    at: Option<Duration>,
     keep: Keep,
 }
 
@@ -53,9 +58,34 @@ impl BackupRule {
         }
     }
 
+    /// The number of the period that holds this moment.
+    pub fn period_of(&self, moment: Moment) -> u64 {
+        (moment.since(Moment(0)) + self.every).saturating_sub(self.at.unwrap_or_default()).as_secs()
+            / self.every.as_secs()
+    }
+
+    /// The time until this rule wants a backup, if the newest one began at `last`. `None` if it wants one now.
+    fn time_left(&self, last: Moment, now: Moment) -> Option<Duration> {
+        let Some(at) = self.at else { return self.every.checked_sub(last.distance(now)) };
+        // A clock that was set back a little must not repeat a period. One that was far ahead must not stop the backups.
+        if last.since(now) > self.every {
+            return None;
+        }
+        let next = Duration::from_secs(self.period_of(last) * self.every.as_secs()) + at;
+        next.checked_sub(now.since(Moment(0))).filter(|left| !left.is_zero())
+    }
+
+    /// Such as ` on sunday at 02:00 UTC`. It is empty for a rule without a time of day.
+    fn when(&self) -> String {
+        let Some(minutes) = self.at.map(|at| at.as_secs() / 60) else { return String::new() };
+        let weekday = WEEKDAYS[(minutes / (24 * 60)) as usize % WEEKDAYS.len()];
+        let day = if self.every == DAY { String::new() } else { format!(" on {weekday}") };
+        format!("{day} at {:02}:{:02} UTC", minutes / 60 % 24, minutes % 60)
+    }
+
     fn in_words(&self) -> String {
         let every = match NAMED.iter().find(|(_, time)| *time == self.every) {
-            Some((name, _)) => (*name).to_string(),
+            Some((name, _)) => format!("{name}{}", self.when()),
             None => format!("every {}", in_words(self.every)),
         };
         match self.keep {
@@ -67,10 +97,11 @@ impl BackupRule {
     fn parse(text: &str) -> Result<Self, &'static str> {
         let (every, keep) = text.trim().split_once(" keep ").ok_or("a rule does not say what it keeps")?;
         let keep = keep.parse().ok().map(Keep::Count).or(time(keep).map(Keep::Age));
-        let rule = Self {
-            every: interval(every)?,
-            keep: keep.ok_or("keep needs a count, or a time in min, h, d, w, mo or y")?,
+        let (every, at) = match every.split_once(" at ") {
+            Some((days, time)) => timed(days, time).map(|(every, at)| (every, Some(at)))?,
+            None => (interval(every)?, None),
         };
+        let rule = Self { every, at, keep: keep.ok_or("keep needs a count, or a time in min, h, d, w, mo or y")? };
         if (1..=KEPT_MAX).contains(&rule.periods()) { Ok(rule) } else { Err("a rule keeps 1 to 1000 backups") }
     }
 }
@@ -83,6 +114,17 @@ impl BackupSchedule {
     /// The time between two scheduled backups: the shortest interval of all rules.
     pub fn interval(&self) -> Duration {
         self.0.iter().map(|rule| rule.every).min().unwrap_or(DAY)
+    }
+
+    /// The time until the next backup is due, if the newest one began at `last`. `None` if one is due now.
+    ///
+    /// It depends on nothing else, so a time that was missed is made up once, and a new leader continues the schedule.
+    pub fn time_left(&self, last: Moment, now: Moment) -> Option<Duration> {
+        self.0.iter().map(|rule| rule.time_left(last, now)).min().flatten()
+    }
+
+    pub fn has_time_of_day(&self) -> bool {
+        self.0.iter().any(|rule| rule.at.is_some())
     }
 
     /// The backup schedule as text for users, with its time units spelled out. `Display` gives the form that the record stores.
@@ -155,6 +197,24 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
     if every < EVERY_MIN { Err("the shortest interval is 5 minutes") } else { Ok(every) }
 }
 
+/// Parses the two halves of `daily at 02:00` or `weekly on sunday at 02:00`. Returns the interval, and the offset of its periods.
+fn timed(days: &str, time: &str) -> Result<(Duration, Duration), &'static str> {
+    let is_named = |asked: &str, name: &str| asked == name || asked == &name[..3];
+    let weekday = days.strip_prefix("weekly on ").and_then(|day| WEEKDAYS.iter().position(|name| is_named(day, name)));
+    let (every, day) = match weekday {
+        Some(day) => (7 * DAY, DAY * day as u32),
+        None if days == "daily" => (DAY, Duration::ZERO),
+        None => return Err("a time of day needs the form daily at 02:00, or weekly on sunday at 02:00"),
+    };
+    let number = |text: &str, bound: u64| {
+        text.parse::<u64>().ok().filter(|number| *number < bound && text.bytes().all(|byte| byte.is_ascii_digit()))
+    };
+    let parts = time.trim_end_matches(" utc").split_once(':').filter(|(_, minute)| minute.len() == 2);
+    let minutes = parts.and_then(|(hour, minute)| Some(60 * number(hour, 24)? + number(minute, 60)?));
+    let minutes = minutes.ok_or("a time of day is from 00:00 to 23:59, and in UTC; no other time zone is supported")?;
+    Ok((every, day + Duration::from_mins(minutes)))
+}
+
 fn how_often(every: Duration) -> String {
     let named = NAMED.iter().find(|(_, time)| *time == every);
     named.map_or_else(|| format!("every {}", snapshot_schedule::written(every)), |(name, _)| (*name).to_string())
@@ -162,7 +222,7 @@ fn how_often(every: Duration) -> String {
 
 impl Default for BackupSchedule {
     fn default() -> Self {
-        Self(vec![BackupRule { every: DAY, keep: Keep::Age(14 * DAY) }])
+        Self(vec![BackupRule { every: DAY, at: None, keep: Keep::Age(14 * DAY) }])
     }
 }
 
@@ -175,8 +235,10 @@ impl Default for RecoveryWindow {
 impl fmt::Display for BackupSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rule = |rule: &BackupRule| match rule.keep {
-            Keep::Count(count) => format!("{} keep {count}", how_often(rule.every)),
-            Keep::Age(age) => format!("{} keep {}", how_often(rule.every), snapshot_schedule::written(age)),
+            Keep::Count(count) => format!("{}{} keep {count}", how_often(rule.every), rule.when()),
+            Keep::Age(age) => {
+                format!("{}{} keep {}", how_often(rule.every), rule.when(), snapshot_schedule::written(age))
+            }
         };
         f.write_str(&self.0.iter().map(rule).collect::<Vec<_>>().join(", "))
     }
@@ -227,6 +289,6 @@ macro_rules! as_text {
     };
 }
 
-as_text!(BackupSchedule, "a schedule such as \"daily keep 14d, weekly keep 8w\"");
+as_text!(BackupSchedule, "a schedule such as \"daily keep 14d, weekly keep 8w\" or \"daily at 02:00 keep 14d\"");
 as_text!(RecoveryWindow, "a time such as \"7d\"");
 as_text!(DrillSchedule, "\"off\", or an interval such as \"weekly\"");

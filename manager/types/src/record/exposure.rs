@@ -277,7 +277,7 @@ impl Record {
                 "make a new access key, run `pgstead repository update {name} --credentials-file FILE`, and delete \
                  the old key"
             );
-            all.push(Exposed::new(ExposedKind::S3Key, name, format!("the S3 access key of repository {name}"), remedy));
+            all.push(Exposed::new(ExposedKind::S3Key, name, format!("the access key of repository {name}"), remedy));
         }
         // The key of a repository without encryption lies beside its objects, so it is no secret.
         if repository.encrypted && self.was_exposed(repository.key.expose()) {
@@ -347,7 +347,7 @@ impl Record {
             }
             FollowUp::HostCredentials { repository } => {
                 let name = &self.repositories.values().find(|held| held.id == *repository)?.name;
-                let what = format!("the S3 access key that the hosts have for repository {name}");
+                let what = format!("the access key that the hosts have for repository {name}");
                 let remedy = "give the other hosts a new key, and delete the old one";
                 Exposed::new(ExposedKind::HostS3Key, name, what, remedy.into())
             }

@@ -236,6 +236,7 @@ macro_rules! spec_keys { ($make:ident) => { $make! {
         /// The names of all the cluster's repositories. An empty list turns backups off.
         plain BTreeSet<String>;
     /// How often backups are taken and which are kept, by age or count: such as `daily keep 14d, weekly keep 8`.
+    /// `daily at 02:00` and `weekly on sunday at 02:00` fix the time, in UTC.
     #[serde(default, skip_serializing_if = "BackupSchedule::is_default")]
     #[schema(default = "daily keep 14d", value_type = String)]
     backups: BackupSchedule, Always since BACKUPS =>
@@ -471,6 +472,7 @@ impl ClusterSpec {
         let parts = [
             (self.has_newer_object_options(), formats::SAFEGUARDS, "locale, encoding, createdb or such a name", false),
             (self.names_gateway_keys(), formats::SESSIONS, "[gateway] or the limits of a role", true),
+            (self.backups.has_time_of_day(), formats::OPERATOR, "a time of day for backups", false),
             (gateway.reads.is_some(), formats::REGIONS, "gateway.reads", false),
             (gateway.shared_port || gateway.edges, formats::REGIONS, "gateway.shared_port or gateway.edges", false),
             (!gateway.own_ports, formats::FLEET, "gateway.own_ports", true),
@@ -522,6 +524,7 @@ mod tests {
             (r#""gateway":{"edges":true}"#, formats::REGIONS, false),
             (r#""project":"shop""#, formats::CONSOLE, false),
             (r#""sleep_after":"1h""#, formats::FLEET, true),
+            (r#""backups":"daily at 02:00 keep 7""#, formats::OPERATOR, false),
             (r#""image":"gis""#, formats::RUNTIMES, false),
         ] {
             let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app",{keys}}}"#)).unwrap();

@@ -109,6 +109,7 @@ fn archive_card(archive: &ArchiveView, now: WallTime) -> Markup {
                         @for size in [backup.size_bytes, backup.read_bytes, backup.written_bytes] { td.number { (units::bytes(size)) } }
                         td.wraps[backup.flaw.is_some()] {
                             code.muted { (backup.id) }
+                            @if backup.kept { " " (badge(Tone::Good, "Kept")) }
                             @if let Some(flaw) = &backup.flaw { " " (badge(Tone::Bad, "Unusable")) " " (flaw) }
                         }
                     }

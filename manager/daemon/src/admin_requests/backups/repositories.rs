@@ -1,17 +1,17 @@
 //! Adds a repository, changes how the hosts reach it, and repairs its key object. A change is recorded only after every host has tried it.
 
 use super::api_errors::refused;
-use super::removals;
+use super::{keeping, removals};
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::detached_threads::{blocking, in_time};
 use crate::backups::peer_requests::Call;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
-use pgstead_api::stores::{PlanRemoval, RemoveBackups, StoreService, UpdateRepository};
-use pgstead_api::view::{JobView, PreviewView, ReachView, RemovalView, RepairView};
+use pgstead_api::stores::{Keep, PlanRemoval, RemoveBackups, StoreService, UpdateRepository};
+use pgstead_api::view::{ArchiveView, JobView, PreviewView, ReachView, RemovalView, RepairView};
 use pgstead_backups::{Repaired, Repository, Survey, repair, survey};
 use pgstead_types::backups::{Location, RecoveryKey};
-use pgstead_types::record::{BACKUPS, Command, NodeRecord, RepositoryRecord, SAFEGUARDS};
+use pgstead_types::record::{BACKUPS, Command, NodeRecord, OPERATOR, RepositoryRecord, SAFEGUARDS};
 use pgstead_types::{BackupId, WallTime};
 
 impl NodeBackend {
@@ -59,14 +59,17 @@ impl NodeBackend {
     }
 
     async fn survey(&self, location: Location) -> Result<Survey, Rejected> {
-        self.check_hosts_know(&location)?;
+        self.check_hosts_know(&location).await?;
         let asked = location.clone();
         let mut survey = in_time(&location, move || survey(&asked)).await.map_err(refused)?;
         survey.location.literal_prefix &= survey.found.is_some() || self.check_format(SAFEGUARDS, "").is_ok();
         Ok(survey)
     }
 
-    fn check_hosts_know(&self, location: &Location) -> Result<(), Rejected> {
+    async fn check_hosts_know(&self, location: &Location) -> Result<(), Rejected> {
+        if location.is_azure_or_google() {
+            return self.ensure_format(OPERATOR, "a repository on Azure or Google Cloud Storage").await;
+        }
         match location.has_safeguards() {
             true => self.check_format(SAFEGUARDS, "a repository with these options for S3"),
             false => Ok(()),
@@ -74,7 +77,7 @@ impl NodeBackend {
     }
 
     async fn try_and_record(&self, repository: RepositoryRecord, remedy: &str) -> Result<(), Rejected> {
-        self.check_hosts_know(&repository.location)?;
+        self.check_hosts_know(&repository.location).await?;
         let (record, facts) = (self.consensus.record(), self.facts()?);
         // A repository that no cluster uses may be read-only, for restores alone.
         let is_used = record.clusters.values().any(|cluster| cluster.spec.repositories.contains(&repository.name));
@@ -144,5 +147,19 @@ impl StoreService for NodeBackend {
 
     async fn remove_backups(&self, source: String, id: BackupId, asked: RemoveBackups) -> Result<JobView, Rejected> {
         removals::follow(&self.backups, source, id, asked).await
+    }
+
+    async fn keep_backup(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        id: BackupId,
+        how_long: Keep,
+    ) -> Result<ArchiveView, Rejected> {
+        // An older host would spare the backup, but only because it would report damage and stop all retention.
+        if how_long == Keep::Forever {
+            self.ensure_format(OPERATOR, "keeping a backup").await?;
+        }
+        keeping::change(&self.backups, source, repository, id, how_long).await
     }
 }

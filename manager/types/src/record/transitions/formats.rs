@@ -35,6 +35,9 @@ impl Command {
                 change: ProjectChange::Create { quotas, .. } | ProjectChange::SetQuotas { quotas, .. },
                 ..
             } if quotas.isolated => (OPERATOR, "a project that allows only isolated clusters"),
+            Self::AddRepository { repository, .. } if repository.location.is_azure_or_google() => {
+                (OPERATOR, "a repository on Azure or Google Cloud Storage")
+            }
             Self::Pause { .. } => (OPERATOR, "a pause"),
             Self::Maintenance { .. } => (OPERATOR, "the maintenance of a host"),
             Self::ChangeCluster {

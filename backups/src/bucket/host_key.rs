@@ -1,14 +1,13 @@
-//! An access key from a file on this host. The file is read for each request, so another program can renew the key.
+//! The access key of a request: from the record, or from a file on this host. The file is read for each request, so another program can renew the key.
 //!
 //! The file may instead have the one setting `credential_process`, as in the configuration of AWS. That command prints the key.
 //! The API names the file, so a daemon accepts only files that the host's administrator has put beside its `node.toml`.
 
 use super::command::output_of;
-use object_store::CredentialProvider;
-use object_store::aws::AwsCredential;
-use pgstead_types::backups::{Credentials, Moment};
+use pgstead_types::backups::{AccessKey, Credentials, Moment, Service};
 use pgstead_types::{Secret, Tick, WallTime};
 use rustix::fs::{Mode, OFlags};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::Read;
@@ -54,36 +53,62 @@ struct Printed {
 }
 
 struct Key {
-    credential: Arc<AwsCredential>,
+    login: Login,
     expires: Option<Moment>,
 }
 
+#[derive(Clone, Debug)]
+pub enum Login {
+    Key(Credentials),
+    /// An OAuth token for Azure or Google.
+    Bearer(Secret),
+}
+
 #[derive(Debug, thiserror::Error)]
-#[error("the credentials file {path} on this host cannot be used: {why}")]
+#[error("{what} cannot be used: {why}")]
 pub struct NoKey {
-    path: PathBuf,
+    what: String,
     why: String,
 }
 
 #[derive(Debug)]
-pub struct HostKey(pub PathBuf);
+pub enum KeySource {
+    Recorded(Credentials),
+    HostFile(PathBuf),
+}
 
-#[async_trait::async_trait]
-impl CredentialProvider for HostKey {
-    type Credential = AwsCredential;
+impl KeySource {
+    pub fn new(key: AccessKey<'_>) -> Self {
+        match key {
+            AccessKey::Recorded(key) => Self::Recorded(key.clone()),
+            AccessKey::HostFile(path) => Self::HostFile(path.into()),
+        }
+    }
 
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        current(&self.0).await.map_err(|why| object_store::Error::Generic {
-            store: "S3",
-            source: Box::new(NoKey { path: self.0.clone(), why }),
-        })
+    pub async fn current(&self, service: Service<'_>) -> object_store::Result<Login> {
+        let login = match self {
+            Self::Recorded(key) => Login::Key(key.clone()),
+            Self::HostFile(path) => current(path).await.map_err(|why| self.unusable(&why))?,
+        };
+        if let Login::Key(key) = &login {
+            service.check_key(key).map_err(|why| self.unusable(why))?;
+        }
+        Ok(login)
+    }
+
+    pub fn unusable(&self, why: &str) -> object_store::Error {
+        let what = match self {
+            Self::Recorded(_) => "the access key".to_string(),
+            Self::HostFile(path) => format!("the credentials file {} on this host", path.display()),
+        };
+        object_store::Error::Generic { store: "bucket", source: Box::new(NoKey { what, why: why.to_string() }) }
     }
 }
 
-async fn current(path: &Path) -> Result<Arc<AwsCredential>, String> {
+async fn current(path: &Path) -> Result<Login, String> {
     DIRECTORY.get().map_or(Ok(()), |allowed| check_directory(path, allowed))?;
     let (text, file) = read(path).map_err(|error| format!("{error}; expected a readable text file on every host"))?;
-    let Some(command) = command_in(&text)? else { return Ok(Key::parse(&text)?.credential) };
+    let Some(command) = command_in(&text)? else { return Ok(Key::parse(&text)?.login) };
     if ![0, rustix::process::geteuid().as_raw()].contains(&file.uid()) || file.mode() & 0o022 != 0 {
         return Err("it names a command, and other users can change it; give it to root with mode 600".into());
     }
@@ -91,19 +116,19 @@ async fn current(path: &Path) -> Result<Arc<AwsCredential>, String> {
     let mut slot = slot.lock().await;
     slot.take_if(|held| held.command != command || held.key.time_left().is_zero());
     if let Some(held) = slot.as_ref().filter(|held| Tick::now() < held.renew_at) {
-        return Ok(Arc::clone(&held.key.credential));
+        return Ok(held.key.login.clone());
     }
     let printed = output_of(command).await.map_err(|why| format!("its command {why}; run the command by hand"));
     let key = printed.and_then(|text| Key::parse(&text).map_err(|why| format!("its command printed no key ({why})")));
     match (key, slot.as_mut()) {
         (Ok(key), _) => {
             let renew_at = Tick::now() + (key.time_left() / 2).clamp(RENEW_AFTER_MIN, RENEW_AFTER_MAX);
-            Ok(Arc::clone(&slot.insert(Printed { command: command.to_string(), key, renew_at }).key.credential))
+            Ok(slot.insert(Printed { command: command.to_string(), key, renew_at }).key.login.clone())
         }
         (Err(why), Some(held)) if held.key.expires.is_some() => {
             tracing::warn!(file = %path.display(), %why, "cannot renew the access key; the old one is still valid");
             held.renew_at = Tick::now() + RETRY_AFTER;
-            Ok(Arc::clone(&held.key.credential))
+            Ok(held.key.login.clone())
         }
         (Err(why), _) => Err(why),
     }
@@ -132,11 +157,15 @@ fn command_in(text: &str) -> Result<Option<&str>, String> {
 }
 
 impl Key {
-    /// Takes the JSON of `credential_process`, or the lines of a credentials file.
+    /// Takes the JSON of `credential_process`, the JSON of an OAuth token, or a credentials file.
     fn parse(text: &str) -> Result<Self, String> {
-        let (key, expires) = match serde_json::from_str::<serde_json::Value>(text) {
-            Ok(json) => {
-                let field = |name: &str| json[name].as_str().filter(|value| !value.is_empty());
+        let json: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+        let field = |name: &str| json[name].as_str().filter(|value| !value.is_empty());
+        if let Some(token) = field("access_token").or(field("accessToken")) {
+            return Self::of_token(token, &json);
+        }
+        let (key, expires) = match json.is_object() && field("type").is_none() {
+            true => {
                 let required = |name: &str| field(name).ok_or_else(|| format!("the JSON has no {name}"));
                 let key = Credentials {
                     access_key_id: required("AccessKeyId")?.to_string(),
@@ -146,15 +175,24 @@ impl Key {
                 let expires = field("Expiration").map(str::parse::<Moment>).transpose();
                 (key, expires.map_err(|_| "Expiration is not a time; expected one such as 2026-12-15T14:03:20Z")?)
             }
-            Err(_) => (text.parse::<Credentials>()?, None),
+            false => (text.parse::<Credentials>()?, None),
         };
         key.check()?;
-        let credential = AwsCredential {
-            key_id: key.access_key_id,
-            secret_key: key.secret_access_key.expose().to_string(),
-            token: key.session_token.map(|token| token.expose().to_string()),
+        Ok(Self { login: Login::Key(key), expires })
+    }
+
+    /// Azure gives the end in seconds since 1970, and Google the remaining seconds. Either may be in quotes.
+    fn of_token(token: &str, json: &Value) -> Result<Self, String> {
+        if !Credentials::is_token(token) {
+            return Err("the token is not valid; expected up to 16 KiB of ASCII without spaces".into());
+        }
+        let micros = |name: &str| {
+            let seconds = json[name].as_i64().or_else(|| json[name].as_str()?.parse().ok());
+            seconds.map(|seconds| seconds.saturating_mul(1_000_000))
         };
-        Ok(Self { credential: Arc::new(credential), expires })
+        let now = Moment::from(WallTime::now());
+        let expires = micros("expires_on").or(micros("expires_in").map(|left| now.0.saturating_add(left)));
+        Ok(Self { login: Login::Bearer(Secret::new(token)), expires: expires.map(Moment) })
     }
 
     fn time_left(&self) -> Duration {
@@ -177,7 +215,12 @@ mod tests {
                 "SessionToken": token, "Expiration": format!("{year}-01-01T00:00:00+00:00") });
             write(&output, json.to_string()).unwrap();
         };
-        let token = async || current(&file).await.map(|key| key.token.clone().unwrap());
+        let token = async || {
+            current(&file).await.map(|login| match login {
+                Login::Key(key) => key.session_token.unwrap().expose().to_string(),
+                Login::Bearer(_) => panic!("it is a key"),
+            })
+        };
         let make_due = async || {
             let slot = Arc::clone(&PRINTED.lock().unwrap()[&file]);
             slot.lock().await.as_mut().unwrap().renew_at = Tick::now();
@@ -196,6 +239,20 @@ mod tests {
         write(&output, "very-secret").unwrap();
         make_due().await;
         assert_eq!(token().await.unwrap(), "second");
+    }
+
+    #[test]
+    fn a_token_is_read_with_its_end_as_each_cloud_prints_it() {
+        for (json, seconds) in [
+            (r#"{"access_token": "t", "expires_in": 3599, "token_type": "Bearer"}"#, 3000..3600),
+            (r#"{"access_token": "t", "expires_in": "3599", "expires_on": "1000"}"#, 0..1),
+            (r#"{"accessToken": "t", "expires_on": 99999999999}"#, 3600..u64::MAX),
+        ] {
+            let key = Key::parse(json).unwrap();
+            assert!(matches!(&key.login, Login::Bearer(token) if token.expose() == "t"), "{json}");
+            assert!(seconds.contains(&key.time_left().as_secs()), "{json}");
+        }
+        assert!(Key::parse(r#"{"access_token": "a\nb"}"#).is_err());
     }
 
     #[test]

@@ -1,68 +1,38 @@
-//! Builds the S3 client for a location. It always gets an access key, so it never asks a cloud's metadata service for one.
+//! What the clients of all services share: time limits, retries, the endpoint, and the HTTP client.
 
-use super::host_key::HostKey;
 use super::trust;
 use crate::error::{Error, Result};
-use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ObjectStore, RetryConfig};
-use pgstead_types::backups::{AccessKey, Location, Place};
+use object_store::{ClientOptions, RetryConfig};
+use pgstead_types::backups::Location;
 use reqwest::Url;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The largest pack gets through at 400 kB/s.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
+pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
 /// The default of `object_store`.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Errors of a store are tried again for so long. Callers try again too, and tell people meanwhile.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 
-pub fn open(location: &Location, bucket: &str, prefix: &str, key: AccessKey<'_>) -> Result<Box<dyn ObjectStore>> {
+pub fn install_crypto() {
     // Fails only where the program has installed it already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = AmazonS3Builder::new()
-        .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIME_MAX))
-        .with_retry(RetryConfig { max_retries: 5, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() })
-        .with_bucket_name(bucket)
-        .with_region(location.region.as_deref().unwrap_or("us-east-1"))
-        .with_virtual_hosted_style_request(location.virtual_hosted)
-        // Some stores lack `POST ?delete`, and each call deletes one object anyway.
-        .with_disable_bulk_delete(true)
-        .with_checksum_algorithm(Checksum::SHA256);
-    builder = match key {
-        AccessKey::HostFile(path) => builder.with_credentials(Arc::new(HostKey(path.into()))),
-        AccessKey::Recorded(key) => {
-            if let Some(token) = &key.session_token {
-                builder = builder.with_token(token.expose());
-            }
-            builder.with_access_key_id(&key.access_key_id).with_secret_access_key(key.secret_access_key.expose())
-        }
-    };
-    let mut loopback_name = None;
-    if let Some(endpoint) = &location.endpoint {
-        let (endpoint, url) = calc_endpoint(endpoint, location.virtual_hosted.then_some(bucket))?;
-        loopback_name = url.domain().filter(|name| name.ends_with(".localhost")).map(str::to_string);
-        builder = builder.with_endpoint(endpoint).with_allow_http(url.scheme() == "http");
-    }
-    if location.ca_pem.is_some() || loopback_name.is_some() {
-        builder = builder.with_http_connector(Connector::new(location, loopback_name.as_deref())?);
-    }
-    let prefix = Path::parse(prefix).ok().filter(|_| location.literal_prefix).unwrap_or_else(|| prefix.into());
-    Ok(Box::new(PrefixStore::new(builder.build().map_err(cannot_build)?, prefix)))
 }
 
-/// True if version 0.2.0 stored this prefix under another name than the one that is written.
-pub fn has_two_spellings(location: &Location) -> bool {
-    let Ok(Place::Bucket { prefix, .. }) = location.place() else { return false };
-    Path::parse(prefix).is_ok_and(|literal| literal != Path::from(prefix))
+pub fn retries() -> RetryConfig {
+    RetryConfig { max_retries: 5, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() }
+}
+
+pub fn parse_prefix(prefix: &str) -> Result<Path> {
+    Path::parse(prefix)
+        .map_err(|_| Error::Refused("the URL's prefix has an empty part, . or ..; leave that out".into()))
 }
 
 /// `object_store` expects the bucket to be part of a virtual-hosted endpoint. It panics at an endpoint that is no URL.
-fn calc_endpoint(endpoint: &str, bucket_in_host: Option<&str>) -> Result<(String, Url)> {
+pub fn calc_endpoint(endpoint: &str, bucket_in_host: Option<&str>) -> Result<(String, Url)> {
     let parse = |text: &str| text.parse::<Url>().ok().filter(|_| text.parse::<http::Uri>().is_ok());
     let url = parse(endpoint).ok_or_else(|| {
         Error::Refused(format!("{endpoint} is not a URL; expected one such as https://s3.example.com"))
@@ -77,16 +47,16 @@ fn calc_endpoint(endpoint: &str, bucket_in_host: Option<&str>) -> Result<(String
     Ok((hosted, url))
 }
 
-fn cannot_build(error: impl std::fmt::Display) -> Error {
+pub fn cannot_build(error: impl std::fmt::Display) -> Error {
     Error::Refused(format!("cannot set up the connection to the store: {error}"))
 }
 
 /// An HTTP client for the settings that `ClientOptions` lacks.
-#[derive(Debug)]
-struct Connector(reqwest::Client);
+#[derive(Clone, Debug)]
+pub struct Connector(reqwest::Client);
 
 impl Connector {
-    fn new(location: &Location, loopback_name: Option<&str>) -> Result<Self> {
+    pub fn new(location: &Location, loopback_name: Option<&str>) -> Result<Self> {
         let mut builder = reqwest::Client::builder()
             .timeout(REQUEST_TIME_MAX)
             .connect_timeout(CONNECT_TIME_MAX)
@@ -101,11 +71,15 @@ impl Connector {
         }
         builder.build().map(Self).map_err(cannot_build)
     }
+
+    pub fn client(&self) -> HttpClient {
+        HttpClient::new(self.0.clone())
+    }
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
+        Ok(self.client())
     }
 }
 

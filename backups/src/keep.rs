@@ -1,0 +1,47 @@
+//! Marks a backup so that nothing deletes it, and takes the mark away.
+//!
+//! Retention may be running elsewhere, and there is no lock. `keep` writes the mark and then looks for the manifest. Retention deletes
+//! manifests and then looks for marks, before it deletes anything else. So at least one of the two sees the other.
+
+use crate::base_format::manifest::Manifest;
+use crate::catalog::Catalog;
+use crate::error::{Error, Result};
+use crate::repository::Archive;
+use pgstead_types::BackupId;
+
+/// `catalog` may be stale. Returns the catalog with the mark in it.
+pub fn keep(archive: &Archive, catalog: &Catalog, id: BackupId) -> Result<Catalog> {
+    catalog.backup(id)?;
+    let too_late = |error: Error| match error {
+        Error::Missing { .. } => Error::Refused(format!(
+            "backup {id} was being deleted when it was to be kept; when that has ended, `pgstead backup list` shows whether it is whole and kept"
+        )),
+        other => other,
+    };
+    let mark = Manifest::as_mark(archive, id).map_err(too_late)?;
+    archive.put(&Manifest::mark(id), &mark)?;
+    // The mark stays even if this fails: another request may have set it in time.
+    archive.get(&Manifest::name(id)).map_err(too_late)?;
+    let catalog = Catalog::read(archive)?;
+    catalog.backup(id)?;
+    Ok(catalog)
+}
+
+/// From now on the policy decides about the backup again.
+pub fn release(archive: &Archive, id: BackupId) -> Result<Catalog> {
+    let (manifest, mark, stored) = (Manifest::name(id), Manifest::mark(id), archive.list("backups")?);
+    if stored.contains_key(&mark) {
+        if archive.repository.is_append_only {
+            return Err(Error::Refused(format!(
+                "the repository is append-only, so the hosts cannot undo this; delete the object {} with an access key that can",
+                archive.path(&mark)
+            )));
+        }
+        if !stored.contains_key(&manifest) {
+            archive.put(&manifest, &Manifest::out_of_mark(archive, id)?)?;
+        }
+        archive.repository.check_writable()?;
+        archive.delete(&mark)?;
+    }
+    Catalog::read(archive)
+}
