@@ -293,6 +293,7 @@ write("recovery.signal", b"")
 applied, commented_out = split_settings(parameter_changes)
 settings = (
     f"restore_command = 'exit 1'\nrecovery_target_timeline = '{timeline}'\nhot_standby = off\nlisten_addresses = ''\n"
+    "allow_in_place_tablespaces = on\n"
     f"max_logical_replication_workers = 0\ninclude_if_exists = 'pgstead.defaults.conf'\n{setting_lines(applied, '')}"
     f"# The cluster's other settings. They may need the old host's memory or files.\n{setting_lines(commented_out, '#')}"
 )

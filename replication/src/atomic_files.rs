@@ -115,10 +115,20 @@ pub fn remove(path: &Path) -> io::Result<bool> {
 
 /// Removes a directory recursively. A missing directory is not an error.
 pub fn remove_directory(path: &Path) -> io::Result<()> {
+    // In the data directory of a standby cluster, this one is read-only.
+    set_writable(&path.join("pg_tblspc"), true)?;
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Gives a directory's owner the right to change its entries, or takes it from everyone. Does nothing if it cannot be opened.
+pub fn set_writable(path: &Path, is_writable: bool) -> io::Result<()> {
+    let Ok(directory) = fs::open_dir(path) else { return Ok(()) };
+    let mode = directory.metadata()?.mode() & 0o7777;
+    let wanted = if is_writable { mode | 0o200 } else { mode & !0o222 };
+    if wanted == mode { Ok(()) } else { directory.set_permissions(fs::Permissions::from_mode(wanted)) }
 }
 
 /// Creates a directory if it is missing, and gives it to `owner` with mode 0700.

@@ -15,6 +15,7 @@ pub mod remote;
 mod run;
 mod slowness;
 mod sys;
+pub mod tablespaces;
 mod user;
 mod vm;
 mod vm_config;

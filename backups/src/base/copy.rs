@@ -51,7 +51,11 @@ pub fn copy(archive: &Archive, root: Root<'_>, start: Lsn, reuse: Reuse, progres
     let parent = parent.map(|parent| &parent.manifest.contents);
     let trusted =
         parent.filter(|parent| changes.is_some() && parent.sparing < SPARING_MAX && parent.unlogged_change.is_none());
+    // `pg_checksums` changes every page, and writes no WAL. The parent may also be from a member that has none yet.
+    let lacks_checksums = files::lacks_checksums(root)?;
+    let trusted = trusted.filter(|parent| lacks_checksums || !parent.lacks_checksums);
     let job = &Job {
+        lacks_checksums,
         archive,
         root,
         progress,
@@ -114,6 +118,7 @@ pub fn copy(archive: &Archive, root: Root<'_>, start: Lsn, reuse: Reuse, progres
         sparing: trusted.map_or(0, |parent| parent.sparing + 1),
         unlogged_change: job.unlogged_change.get().cloned(),
         torn_map: job.torn_map.get().cloned(),
+        lacks_checksums,
         vanished,
     })
 }
@@ -140,6 +145,7 @@ struct Job<'a> {
     changes: Option<Changes>,
     /// Otherwise every page is read, and `changes` are compared with what is found.
     trusts_changes: bool,
+    lacks_checksums: bool,
     spared_bytes: AtomicU64,
     unlogged_change: OnceLock<String>,
     /// The numbers of the pages of zeros within each slice that has any.
@@ -239,7 +245,8 @@ impl Copier<'_> {
         let opened = root.files.open(&root.path.join(path)).and_then(|file| Ok((file.size_bytes()?, file)));
         let opened = unless_removed(root, path, opened)?.filter(|(size, _)| offset == 0 || *size > offset);
         let Some((size, file)) = opened else { return Ok(None) };
-        let (source, length) = (&Source::new(file, path), SLICE.min((size - offset) as usize));
+        let (source, length) =
+            (&Source::new(file, path, self.job.lacks_checksums), SLICE.min((size - offset) as usize));
 
         let before = earlier.slices.get(part);
         let known = match before.map(|slice| &slice.hashes) {

@@ -52,9 +52,23 @@ pub fn unless_removed<T>(root: Root<'_>, path: &str, read: io::Result<T>) -> Res
     }
 }
 
+/// Whether the control file says that pages have no checksums. Other layouts than those of Postgres 15 to 18 count as having them.
+pub fn lacks_checksums(root: Root<'_>) -> Result<bool> {
+    let (path, mut bytes) = (root.path.join("global/pg_control"), [0; 256]);
+    root.files.open(&path).and_then(|file| file.fill(&mut bytes, 0)).map_err(Error::file("read", &path))?;
+    // The fields `pg_control_version` and `data_checksum_version`. A running Postgres changes neither.
+    let [layout, checksums] = [8, 252].map(|at| u32::from_le_bytes(bytes.as_chunks::<4>().0[at / 4]));
+    Ok([1300, 1700, 1800].contains(&layout) && checksums == 0)
+}
+
+/// The rest of a path from the database's folder on, also in a tablespace: `5/16384` for `pg_tblspc/16400/PG_15_202209061/5/16384`.
+fn in_database(path: &str) -> Option<&str> {
+    path.strip_prefix("base/").or_else(|| path.strip_prefix("pg_tblspc/")?.splitn(3, '/').nth(2))
+}
+
 /// A file such as `base/5/16384_vm.2`: its path without fork and number, its fork, and its number.
 fn relation(path: &str) -> Option<(&str, &str, u32)> {
-    let name = path.strip_prefix("global/").or_else(|| Some(path.strip_prefix("base/")?.split_once('/')?.1))?;
+    let name = path.strip_prefix("global/").or_else(|| Some(in_database(path)?.split_once('/')?.1))?;
     let (stem, number) = name.split_once('.').unwrap_or((name, "0"));
     let (node, fork) = stem.split_once('_').unwrap_or((stem, ""));
     node.parse::<u32>().ok()?;
@@ -75,13 +89,13 @@ pub fn is_visibility_map(path: &str) -> bool {
 /// `None` for all but a main fork. The WAL does not name every change of the free space map and the visibility map.
 pub fn logged_relation(path: &str) -> Option<Relation> {
     let (folder, file) = relation(path).filter(|(_, fork, _)| fork.is_empty())?.0.rsplit_once('/')?;
-    let database = if folder == "global" { 0 } else { folder.strip_prefix("base/")?.parse().ok()? };
+    let database = if folder == "global" { 0 } else { in_database(folder)?.parse().ok()? };
     Some(Relation { database, file: file.parse().ok()? })
 }
 
 fn is_temporary(folder: &str, name: &str) -> bool {
     let backend = name.strip_prefix('t').and_then(|rest| rest.split_once('_'));
-    let is_table = folder.starts_with("base/") && backend.is_some_and(|(number, _)| number.parse::<u32>().is_ok());
+    let is_table = in_database(folder).is_some() && backend.is_some_and(|(number, _)| number.parse::<u32>().is_ok());
     is_table || name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init")
 }
 
@@ -104,7 +118,7 @@ pub fn find(root: Root<'_>) -> Result<Found> {
         for (name, kind) in unless_removed(root, &folder, root.files.list(&directory))?.unwrap_or_default() {
             let refused = |why| {
                 Error::Refused(format!(
-                    "{} {why}; a backup takes only plain files and folders, and no tablespaces",
+                    "{} {why}; a backup takes only plain files and folders, and no tablespaces outside of the volume",
                     directory.join(&name).display()
                 ))
             };

@@ -27,11 +27,12 @@ pub struct Source<'a> {
     file: Box<dyn OpenFile>,
     pub path: &'a str,
     first_block: Option<u64>,
+    lacks_checksums: bool,
 }
 
 impl<'a> Source<'a> {
-    pub fn new(file: Box<dyn OpenFile>, path: &'a str) -> Self {
-        Self { file, path, first_block: files::first_block(path) }
+    pub fn new(file: Box<dyn OpenFile>, path: &'a str, lacks_checksums: bool) -> Self {
+        Self { file, path, first_block: files::first_block(path), lacks_checksums }
     }
 
     /// The relation and the block at this offset, if the WAL names every change there.
@@ -46,9 +47,10 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Reads a page again until its checksum is right.
+    /// Reads a page again until its checksum is right. Without checksums a torn page stays, and replay overwrites it.
     pub fn ensure_intact(&self, page: &mut [u8], offset: u64, progress: &Progress) -> Result<Checked> {
-        let Some(block) = self.first_block.map(|first| first + offset / PAGE as u64) else {
+        let Some(block) = self.first_block.filter(|_| !self.lacks_checksums).map(|first| first + offset / PAGE as u64)
+        else {
             return Ok(Checked::Intact);
         };
         for again in 0..TORN_READS_MAX {

@@ -89,6 +89,9 @@ pub struct Contents {
     /// A visibility map with a wrong checksum. The backup has zeros in place of that page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub torn_map: Option<String>,
+    /// The member's pages had no checksums. A backup of pages with checksums takes none of them over unread.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_checksums: bool,
     /// From the copy to the publication, which checks it. No stored manifest has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) vanished: Option<Vanished>,

@@ -62,7 +62,7 @@ impl FetchedSettings {
         };
         format!(
             "# All WAL is in pg_wal. Subscriptions do not run, so they take no changes from the source's publishers.\n\
-             restore_command = 'exit 1'\nrecovery_target_timeline = '{timeline}'\nhot_standby = off\n\
+             restore_command = 'exit 1'\nrecovery_target_timeline = '{timeline}'\nhot_standby = off\nallow_in_place_tablespaces = on\n\
              max_logical_replication_workers = 0\nlisten_addresses = ''\ninclude_if_exists = 'pgstead.defaults.conf'\n\n\
              # The replay or the results of queries depend on these settings.\n{}\n\
              # The cluster's other settings at the time of the backup. They may need the old host's memory or files.\n{}",

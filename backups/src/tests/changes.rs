@@ -62,6 +62,36 @@ fn only_named_pages_are_read_also_across_a_failover_and_every_seventh_backup_rea
 }
 
 #[test]
+fn pages_without_checksums_are_taken_and_never_reach_a_backup_that_has_them() {
+    let set_checksums = |world: &World, on: bool| {
+        let (mut control, mut pages) = ([0; 296], table(PAGES, 0));
+        control[8..12].copy_from_slice(&1300u32.to_le_bytes());
+        control[252] = on.into();
+        pages.chunks_mut(PAGE).filter(|_| !on).for_each(|page| page[8..10].fill(0));
+        world.write("global/pg_control", &control);
+        world.write(TABLE, &pages);
+    };
+    let mut world = World::new();
+    world.logs_changes = true;
+    set_checksums(&world, false);
+    assert_eq!([world.pages_spared(), world.pages_spared()], [0, PAGES]);
+    set_checksums(&world, true);
+    assert_eq!([world.pages_spared(), world.pages_spared()], [0, PAGES]);
+}
+
+#[test]
+fn a_table_in_a_folded_tablespace_is_spared_and_checked_like_any_other() {
+    let (mut world, path) = (World::with_logged_table(), "pg_tblspc/16400/PG_15_202209061/5/20000");
+    let mut pages = table(10, 1);
+    world.write(path, &pages);
+    assert_eq!([world.pages_spared(), world.pages_spared()], [PAGES, PAGES + 10]);
+    pages[100] ^= 1;
+    world.write(path, &pages);
+    world.record((10, 0), 0, &bytes_of(&[0, 16400, 5, 20000, 0]));
+    assert!(world.backup().unwrap_err().to_string().contains(path));
+}
+
+#[test]
 fn random_updates_truncations_and_growth_restore() {
     let (mut world, mut random) = (World::with_logged_table(), Random(0));
     for round in 1..40 {

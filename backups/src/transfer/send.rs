@@ -48,10 +48,10 @@ fn wal_gone(name: &str) -> Error {
 
 /// Answers the first parts, until about a megabyte differs. A broken line then costs no more than that.
 pub fn send_pages(root: Root<'_>, asked: &PagesAsked, progress: &Progress) -> Result<Vec<u8>> {
-    let mut answer = Vec::new();
+    let (mut answer, lacks_checksums) = (Vec::new(), files::lacks_checksums(root)?);
     for part in &asked.parts {
         progress.check()?;
-        let data = read_part(root, part, progress)?;
+        let data = read_part(root, part, lacks_checksums, progress)?;
         let known = part.hashes.as_chunks::<8>().0;
         let pages = data.iter().flat_map(|data| data.chunks(PAGE)).enumerate();
         let changed =
@@ -72,7 +72,7 @@ pub fn send_pages(root: Root<'_>, asked: &PagesAsked, progress: &Progress) -> Re
 }
 
 /// `None` for a small file that is gone. What a larger one has lost reads as zeros, and replay removes it.
-fn read_part(root: Root<'_>, part: &Part, progress: &Progress) -> Result<Option<Vec<u8>>> {
+fn read_part(root: Root<'_>, part: &Part, lacks_checksums: bool, progress: &Progress) -> Result<Option<Vec<u8>>> {
     let Part { path, offset_bytes, length_bytes, .. } = part;
     let is_inside = Path::new(path).components().all(|one| matches!(one, Component::Normal(_)));
     if !is_inside || length_bytes.is_some_and(|length| length > PART_BYTES) || *offset_bytes > 1 << 40 {
@@ -85,7 +85,8 @@ fn read_part(root: Root<'_>, part: &Part, progress: &Progress) -> Result<Option<
         }
         return Ok(length_bytes.map(|length| vec![0; length as usize]));
     };
-    let (source, mut data) = (Source::new(file, path), vec![0; length_bytes.unwrap_or(size.min(PART_BYTES)) as usize]);
+    let (source, mut data) =
+        (Source::new(file, path, lacks_checksums), vec![0; length_bytes.unwrap_or(size.min(PART_BYTES)) as usize]);
     source.read(&mut data, *offset_bytes)?;
     // Equal pages are checked too: `pg_basebackup` copies a damaged page before it fails.
     for (offset, page) in (*offset_bytes..).step_by(PAGE).zip(data.chunks_mut(PAGE)) {

@@ -4,7 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The names of a relation's folder and file. Shared catalogs have database 0. Backups have no tablespaces.
+/// The names of a relation's folder and file. Shared catalogs have database 0. Files of the same name in two tablespaces count as
+/// one, which only makes a backup read more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Relation {
     pub database: u32,
@@ -12,7 +13,7 @@ pub struct Relation {
 }
 
 impl Relation {
-    /// Of its first file, within the data directory.
+    /// Of its first file, within the data directory, as if it were in `pg_default`.
     pub fn path(self) -> String {
         match self.database {
             0 => format!("global/{}", self.file),

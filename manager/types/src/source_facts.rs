@@ -25,6 +25,8 @@ pub struct SourceFacts {
     /// The owner of each database that is no template.
     pub databases: BTreeMap<String, String>,
     pub tablespaces: BTreeSet<String>,
+    /// The tablespaces whose link was given a relative path by hand.
+    pub relative_tablespaces: BTreeSet<String>,
     pub roles: BTreeSet<String>,
     pub md5_roles: BTreeSet<String>,
     pub replication_roles: BTreeSet<String>,

@@ -94,6 +94,7 @@ fn server_query() -> String {
          'is_patroni_paused', coalesce(pg_read_file('patroni.dynamic.json', 0, 1048576, true) ~ '\"pause\": *true', false), \
          'databases', (SELECT coalesce(json_object_agg(datname, pg_get_userbyid(datdba)), '{{}}') FROM pg_database WHERE NOT datistemplate), \
          'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_'), \
+         'relative_tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE pg_tablespace_location(oid) !~ '^(/|pg_tblspc/|$)'), \
          'roles', ARRAY(SELECT rolname FROM pg_authid), \
          'md5_roles', ARRAY(SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%' AND rolname <> 'postgres'), \
          'replication_roles', ARRAY({REPLICATION_ROLES}), \

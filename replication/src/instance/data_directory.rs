@@ -19,6 +19,10 @@ impl InstanceConfig {
     pub(crate) fn unfinished_copy(&self) -> std::path::PathBuf {
         self.beside_data("unfinished")
     }
+    /// The place of the tablespaces while a program needs them as links. The data is marked as unfinished for that time.
+    pub(crate) fn linked_tablespaces(&self) -> std::path::PathBuf {
+        self.beside_data("tablespaces")
+    }
     pub(crate) fn marker(&self) -> std::path::PathBuf {
         self.beside_data("partial")
     }
@@ -120,10 +124,8 @@ impl Instance {
             if atomic_files::remove(&config.restore_note())? {
                 atomic_files::sync_parent(&config.data_dir)?;
             }
-            match fs::remove_dir_all(&config.data_dir) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            atomic_files::remove_directory(&config.data_dir)?;
+            atomic_files::remove_directory(&config.linked_tablespaces())?;
             // Its hard links would keep the space of the table files.
             atomic_files::remove_directory(&config.staging_dir())?;
             config.remove_unused_wal()?;
@@ -198,7 +200,7 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
     let written = identity.clone();
     on_disk("complete", &config.data_dir.clone(), move || {
         // Replace the `postgresql.conf` that came with the data. pgstead does not use it, but a manual start of Postgres would.
-        let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\n";
+        let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\nallow_in_place_tablespaces = on\n";
         atomic_files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
         atomic_files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
         let incarnation = written.incarnation;

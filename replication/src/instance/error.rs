@@ -116,6 +116,10 @@ pub enum InstanceError {
     #[error("pg_rewind reports that no rewind is needed, but the data is past {fork}, where the timelines diverged")]
     RewindSkipped { fork: Lsn },
     #[error(
+        "it cannot be rewound, because its last primary had neither data checksums nor wal_log_hints; it is copied instead"
+    )]
+    HintsNotLogged,
+    #[error(
         "the leader no longer has its WAL from {from}, the last common point of the timelines ({segment} is gone); \
          the member must be rebuilt from a copy"
     )]

@@ -129,6 +129,10 @@ impl ImportPlan {
 
     fn check_storage(&mut self, facts: &SourceFacts) {
         self.note_about(&facts.tablespaces, "these tablespaces keep their names, and move into each member's volume");
+        if !facts.relative_tablespaces.is_empty() {
+            let problem = format!("these tablespaces have relative links: {}", listed(&facts.relative_tablespaces));
+            self.refuse(problem, "give their links in pg_tblspc absolute paths, or use --logical");
+        }
         if !facts.databases.contains_key("postgres") {
             self.refuse("the source has no database postgres", "run CREATE DATABASE postgres there");
         }

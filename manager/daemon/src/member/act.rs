@@ -23,7 +23,9 @@ impl MemberTask {
                 self.watch.note_start();
                 self.limiter.on_postgres_start();
             }
-            Step::Fence | Step::StopCleanly | Step::Convert | Step::TakeDelta => self.watch.note_planned_stop(),
+            Step::Fence | Step::StopCleanly | Step::Convert | Step::TakeDelta | Step::EnableChecksums => {
+                self.watch.note_planned_stop()
+            }
             _ => {}
         }
         let begun = Tick::now();
@@ -42,14 +44,15 @@ impl MemberTask {
         let interruptible = action.is_interruptible() || (step == Step::InitDatabase && cluster.restored.is_some());
         let result = if interruptible {
             let mut record = self.context.consensus.watch_record();
-            let (id, epoch, lifecycle) = (cluster.id, cluster.epoch, cluster.lifecycle);
+            let (id, epoch, lifecycle, member) = (cluster.id, cluster.epoch, cluster.lifecycle, self.member);
+            let is_cancelled = |held: &ClusterRecord| step == Step::EnableChecksums && !held.awaits_checksums(member);
             tokio::select! {
                 result = executor.execute(&action) => result,
                 // Cancel a step that copies data when the epoch changes. The new epoch may have another leader, whose WAL history the
                 // copied data may not match.
                 _ = record.wait_until(|next| {
                     let held = next.clusters.get(&id);
-                    held.is_none_or(|held| held.epoch != epoch || held.lifecycle != lifecycle)
+                    held.is_none_or(|held| held.epoch != epoch || held.lifecycle != lifecycle || is_cancelled(held))
                 }) => {
                     Err(execute::ExecuteError::Overtaken)
                 }

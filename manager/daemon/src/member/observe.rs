@@ -1,5 +1,6 @@
 //! Builds a member's report from the current state of its volume, data directory, Postgres and notes. Earlier reports are not used.
 
+use super::checks::taken_data::TakenData;
 use super::is_steady;
 use super::upkeep::setting_overrides;
 use crate::member_state::durable_notes::Notes;
@@ -14,11 +15,12 @@ pub struct Observer {
     /// The pid of the standby's WAL receiver, whose exit wakes the member's task.
     receiver: Option<i32>,
     unsettled: bool,
+    taken_data: TakenData,
 }
 
 impl Observer {
     pub fn new(member: MemberId, session: u64) -> Self {
-        Self { member, session, receiver: None, unsettled: true }
+        Self { member, session, receiver: None, unsettled: true, taken_data: TakenData::default() }
     }
 
     pub async fn observe(
@@ -62,6 +64,7 @@ impl Observer {
             volume_size: None,
             wal_volume_size: None,
             data,
+            lacks_checksums: false,
             promised: noted.promised,
             // A promise's WAL position is valid only for the promised epoch, in which the standby has received no further WAL.
             answer: noted.answer.filter(|answer| answer.epoch == noted.promised),
@@ -91,6 +94,7 @@ impl Observer {
             following: None,
             trust_serial: 0,
         };
+        self.taken_data.add_to(&mut report, instance, cluster).await;
         if cluster.spec.is_in_vm() {
             super::checks::oversized_report::bound(&mut report);
         }

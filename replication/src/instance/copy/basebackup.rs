@@ -14,6 +14,7 @@ use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use crate::run::RunError;
 use crate::slowness::stretch;
+use crate::tablespaces;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{Lsn, Timeline};
 
@@ -90,7 +91,11 @@ impl Instance {
         create_data_directory(&self.config()).await?;
         write_upstream_certificates(&self.config(), source)?;
         let (conninfo, slot) = (source.follow().copy_conninfo(&config), config.incarnation.to_string());
-        let copied = pg_basebackup(&config, &conninfo, &slot, compression, progress).await;
+        let options = Vec::from_iter(compression.map(|method| format!("--compress=server-{method}:level=1")));
+        let copied = pg_basebackup(&config, &conninfo, &slot, options, progress).await;
+        // A head's `pg_tblspc` is read-only. Postgres 15 copies that mode first, and fails at a folded tablespace. The next attempt then
+        // fetches the rest page by page.
+        tablespaces::allow_changes(&config.data_dir).map_err(InstanceError::file("write into", &config.data_dir))?;
         // Remove the client certificate that `pg_basebackup` used. `Instance::follow` later writes the certificate for streaming, for the
         // epoch that is current then.
         remove_upstream_certificates(&self.config(), None)?;
@@ -104,7 +109,7 @@ pub(crate) async fn pg_basebackup(
     config: &InstanceConfig,
     conninfo: &str,
     slot: &str,
-    compression: Option<&str>,
+    options: Vec<String>,
     progress: CloneProgress<'_>,
 ) -> Result<(), InstanceError> {
     let args = [
@@ -127,8 +132,7 @@ pub(crate) async fn pg_basebackup(
             progress(percent);
         }
     };
-    let compress = compression.map(|method| format!("--compress=server-{method}:level=1"));
-    let args = args.into_iter().chain(compress).chain(prepare_waldir_option(config).await?);
+    let args = args.into_iter().chain(options).chain(prepare_waldir_option(config).await?);
     let run = config.programs().command(Program::PgBasebackup, args);
     run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await?;
     Ok(())

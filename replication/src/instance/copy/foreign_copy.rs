@@ -1,15 +1,17 @@
 //! Makes the base backup of a foreign server fit to be a member's data: without the source's configuration, and with checksums.
 //! The directory is still marked as unfinished, so an interrupted run begins again with a new copy.
 
+use super::checksums::set_checksums;
 use crate::atomic_files::{self, Survives};
 use crate::instance::config::postgresql_conf::quoted;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
+use crate::tablespaces;
 use std::time::Duration;
 
-/// Both programs take as long as the data is large. The caller cancels them by dropping the future.
+/// The replay grows with the time that the copy took. The caller cancels it by dropping the future.
 const TIME_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// These files would override pgstead's settings, or hold the source's secrets.
@@ -35,8 +37,7 @@ pub(crate) async fn adopt_foreign_copy(config: &InstanceConfig) -> Result<(), In
     let control = ControlData::read(config).await?;
     if !control.has_checksums {
         replay_to_consistency(config, &control).await?;
-        let args = ["--enable", "--pgdata", &config.data_dir.to_string_lossy()].map(str::to_string);
-        config.programs().command(Program::PgChecksums, args).deadline(TIME_MAX).output().await?;
+        set_checksums(config, true, &|_| {}).await?;
     }
     replace_configuration(config, vec![("postgresql.auto.conf", String::new())]).await
 }
@@ -50,6 +51,7 @@ async fn replay_to_consistency(config: &InstanceConfig, control: &ControlData) -
         // Postgres needs one socket. Under the member's port, the probe would take it for the member's.
         ("port", "1"),
         ("hot_standby", "off"),
+        (tablespaces::ALLOW_IN_PLACE, "on"),
         ("restore_command", "exit 1"),
         ("recovery_target", "immediate"),
         ("recovery_target_timeline", "current"),
@@ -67,6 +69,7 @@ async fn replay_to_consistency(config: &InstanceConfig, control: &ControlData) -
     let hba = "local all all reject\n".to_string();
     let files = vec![("postgresql.conf", conf), ("pg_hba.conf", hba), ("recovery.signal", String::new())];
     replace_configuration(config, files).await?;
+    tablespaces::forbid_changes(&config.data_dir).map_err(InstanceError::file("protect", &config.data_dir))?;
     let args = ["-D", &config.data_dir.to_string_lossy()].map(str::to_string);
     config.programs().command(Program::Postgres, args).deadline(TIME_MAX).output().await?;
     Ok(())

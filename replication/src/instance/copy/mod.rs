@@ -3,7 +3,9 @@
 pub mod adopt_fork;
 pub mod backup_session;
 pub mod basebackup;
+pub mod checksums;
 pub mod foreign_copy;
+pub mod linked_tablespaces;
 pub mod online_copy;
 mod progress;
 pub mod rejoin_cost;

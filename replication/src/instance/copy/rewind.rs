@@ -1,9 +1,11 @@
-//! Rewinds a diverged data directory to the leader's history with `pg_rewind`.
+//! Rewinds a diverged data directory to the leader's history with `pg_rewind`. `pg_checksums` needs the same clean stop, and runs from here too.
 
+use super::checksums::set_checksums;
+use super::linked_tablespaces::LinkedTablespaces;
 use super::progress::percent_in;
 use crate::guard::StopMode;
 use crate::instance::config::postgresql_conf::conf_path;
-use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql};
+use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql, first_columns};
 use crate::instance::data_directory::{mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
@@ -84,6 +86,7 @@ impl Instance {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         self.shut_down_cleanly(identity.incarnation).await?;
+        self.match_checksums(source, progress).await?;
         let leader = connect_to_source(&self.config(), source).await?;
         checkpoint_on(&leader, divergence.timeline).await?;
         let copied_from = flushed_on(&leader).await?;
@@ -91,6 +94,8 @@ impl Instance {
         // be told from one that failed halfway.
         let reserved_connection = connect_to_source(&self.config(), source).await?;
         mark_partial(&self.config(), "rewind").await?;
+        // Before Postgres 17, `pg_rewind` takes the source's folded tablespaces for links, and expects the same of this side.
+        let linked = if config.major < 17 { Some(LinkedTablespaces::unfold(&config).await?) } else { None };
         write_upstream_certificates(&self.config(), source)?;
         drop(reserved_connection);
         let args = [
@@ -115,6 +120,9 @@ impl Instance {
         let rewound = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
         remove_upstream_certificates(&self.config(), None)?;
         let output = rewound?;
+        if let Some(linked) = linked {
+            linked.fold_into(vec![config.data_dir.clone()]).await?;
+        }
         let none = said_none.into_inner() || output.stdout.contains("no rewind required");
         if let Some(fork) = divergence.fork.filter(|_| none) {
             return Err(InstanceError::RewindSkipped { fork });
@@ -124,6 +132,44 @@ impl Instance {
             has_needed_wal(&self.config()).await?;
         }
         mark_complete(&self.config()).await
+    }
+
+    /// `pg_rewind` takes the leader's control file, and keeps most of this member's pages. It does not notice if only the leader has
+    /// checksums, and every page that it has kept would then count as damaged.
+    async fn match_checksums(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<(), InstanceError> {
+        let (config, control) = (self.config(), self.control_data().await?);
+        if control.has_checksums {
+            return Ok(());
+        }
+        // Checksums from now on would only hide from `pg_rewind` that the WAL misses changes.
+        if !control.logs_hints {
+            return Err(InstanceError::HintsNotLogged);
+        }
+        let (leader, doing) = (connect_to_source(&config, source).await?, "ask whether the leader has checksums");
+        let rows = tokio::time::timeout(
+            crate::slowness::stretch(STATEMENT_TIME_MAX),
+            leader.simple_query("SHOW data_checksums"),
+        )
+        .await
+        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
+        .map_err(InstanceError::sql(doing))?;
+        drop(leader);
+        match first_columns(rows).into_iter().flatten().any(|value| value == "off") {
+            true => Ok(()),
+            false => set_checksums(&config, true, progress).await,
+        }
+    }
+
+    /// Gives the pages of a stopped member checksums. Dropping the future leaves usable data.
+    pub async fn enable_checksums(&self, progress: CloneProgress<'_>) -> Result<(), InstanceError> {
+        let identity = self.present_data().await?;
+        self.must_be_down().await?;
+        kill_leftover_programs(&self.config()).await?;
+        if self.control_data().await?.has_checksums {
+            return Ok(());
+        }
+        self.shut_down_cleanly(identity.incarnation).await?;
+        set_checksums(&self.config(), true, progress).await
     }
 
     /// Recovers and cleanly stops a crashed Postgres as a standby. `pg_rewind` would run crash recovery as a primary, which writes more

@@ -59,7 +59,7 @@ fn replace(from: &Path, to: &Path) -> io::Result<()> {
 
 fn keep(data_dir: &Path, number: u32) -> io::Result<()> {
     for old in kept(data_dir)?.into_iter().rev().skip(KEPT_MAX - 1) {
-        fs::remove_dir_all(path_of(data_dir, old))?;
+        remove_directory(&path_of(data_dir, old))?;
     }
     replace(data_dir, &path_of(data_dir, number))
 }

@@ -7,6 +7,7 @@ use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::wal::wal_directory::link_wal_directory;
 use crate::instance::{Instance, InstanceError};
+use crate::tablespaces::PG_TBLSPC;
 use pgstead_nofollow as fs;
 use pgstead_types::report::DataSeen;
 
@@ -16,7 +17,7 @@ impl Instance {
         let config = self.config();
         let is_copy =
             atomic_files::read_json::<String>(&config.marker()).is_ok_and(|what| what.as_deref() == Some(COPY));
-        if !is_copy || !fs::exists(config.data_dir.join("base")) {
+        if !is_copy || !["base", PG_TBLSPC].iter().any(|name| fs::exists(config.data_dir.join(name))) {
             return Ok(());
         }
         self.must_be_down().await?;

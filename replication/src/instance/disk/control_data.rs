@@ -19,6 +19,8 @@ pub struct ControlData {
     pub timeline: Timeline,
     pub segment_bytes: u64,
     pub has_checksums: bool,
+    /// True if the last primary had `wal_log_hints = on`.
+    pub logs_hints: bool,
     /// The timeline of the minimum recovery point, which a standby must replay to after a restart. 0 if there is none.
     pub recovered_timeline: Timeline,
     /// The minimum recovery point. No page on a standby's disk is newer.
@@ -81,6 +83,7 @@ impl ControlData {
             timeline: Timeline(field("Latest checkpoint's TimeLineID")?.parse().ok()?),
             segment_bytes: field("Bytes per WAL segment")?.parse().ok().filter(|bytes| *bytes > 0)?,
             has_checksums: field("Data page checksum version") != Some("0"),
+            logs_hints: field("wal_log_hints setting") == Some("on"),
             recovered_timeline: Timeline(field("Min recovery ending loc's timeline")?.parse().ok()?),
             recovered: field("Minimum recovery ending location")?.parse().ok()?,
             next_xid: epoch.parse::<u64>().ok()? << 32 | xid.parse::<u64>().ok()?,

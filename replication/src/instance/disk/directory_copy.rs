@@ -202,7 +202,13 @@ impl DirectoryCopy<'_> {
                 // Sockets and FIFOs hold no data, so they are skipped.
                 return Ok(());
             }
-            fs::set_owner_and_mode(&target, metadata)
+            fs::set_owner_and_mode(&target, metadata)?;
+            // The directory's entries follow, and a standby cluster's `pg_tblspc` is read-only.
+            if metadata.is_dir() && metadata.mode() & 0o200 == 0 {
+                atomic_files::set_writable(&target, true)
+            } else {
+                Ok(())
+            }
         })?;
         Ok(rustix::fs::syncfs(fs::open_dir(to)?)?)
     }

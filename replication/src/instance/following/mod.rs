@@ -5,3 +5,4 @@ mod shutdown_checkpoint;
 pub mod source_check;
 mod source_copy;
 pub mod source_login;
+mod source_tablespaces;

@@ -1,6 +1,7 @@
 //! Creates a head's data directory from its source with `pg_basebackup`.
 
 use super::source_login::SourceLogin;
+use super::source_tablespaces::{SourceTablespaces, fold_copied};
 use crate::instance::copy::basebackup::pg_basebackup;
 use crate::instance::copy::foreign_copy::adopt_foreign_copy;
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
@@ -13,9 +14,11 @@ use pgstead_types::report::{DataIdentity, DataSeen};
 
 impl Instance {
     /// Like [`Instance::copy_from`], from the source of a standby cluster. [`Instance::ask_source`] must have made the slot.
+    /// Tablespaces are folded only for an import, whose login is a superuser's.
     pub async fn copy_from_source(
         &self,
         login: &SourceLogin,
+        is_import: bool,
         progress: CloneProgress<'_>,
     ) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
@@ -24,10 +27,23 @@ impl Instance {
         }
         self.must_be_down().await?;
         kill_leftover_programs(&config).await?;
+        let tablespaces = if is_import { Some(SourceTablespaces::lock(&login.server.address).await?) } else { None };
         mark_partial(&config, "copy of its source").await?;
         create_data_directory(&config).await?;
         let conninfo = format!("{} {} application_name=pgstead_copy", login.write(&config)?, line_words(COPY_PATIENCE));
-        pg_basebackup(&config, &conninfo, &login.server.slot, None, progress).await?;
+        match &tablespaces {
+            None => pg_basebackup(&config, &conninfo, &login.server.slot, Vec::new(), progress).await?,
+            Some(tablespaces) => {
+                let (linked, options) = tablespaces.map(&config).await?;
+                let progress = |percent: u8| {
+                    tablespaces.release();
+                    progress(percent);
+                };
+                pg_basebackup(&config, &conninfo, &login.server.slot, options, &progress).await?;
+                tablespaces.release();
+                fold_copied(&config, linked).await?;
+            }
+        }
         finish_wal_link(&config).await?;
         adopt_foreign_copy(&config).await?;
         mark_complete(&config).await

@@ -5,13 +5,16 @@ use super::outcome::UpgradeError;
 use super::seal::check_end;
 use super::table_files::{Listing, relation_of, sync_all};
 use super::workspace::{Converted, NewVersion, clear_workspace, exchange_directories};
+use crate::instance::copy::checksums::set_checksums;
 use crate::instance::data_directory::create_data_directory;
 use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::disk::control_data::ControlData;
 use crate::instance::wal::timelines;
 use crate::instance::wal::wal_directory::link_wal_directory;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::CleanStop;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -91,7 +94,11 @@ fn bad(why: String) -> UpgradeError {
 async fn stage(config: &InstanceConfig, new: &NewVersion, mut delta: Delta) -> Result<(), UpgradeError> {
     let (staged, data_dir) = (config.staged(new), config.data_dir.clone());
     let old = on_disk("list", &config.data_dir, move || Listing::of(&data_dir)).await?;
-    if let Some(missing) = delta.manifest.linked.iter().find(|relation| !old.files.contains_key(*relation)) {
+    let is_linked = |path: &str| relation_of(path).is_some_and(|relation| delta.manifest.linked.contains(relation));
+    // This copy may have other forks and segments of a relation than the head had.
+    let files = old.by_new_path(&delta.manifest.directories).into_iter().filter(|(new, _)| is_linked(new));
+    let links: BTreeMap<String, String> = files.map(|(new, (old, _))| (new.into_owned(), old.to_string())).collect();
+    if let Some(missing) = delta.manifest.linked.iter().find(|relation| !links.contains_key(*relation)) {
         return Err(bad(format!("they need the file {missing}, which this copy of the data lacks")));
     }
     clear_workspace(config).await?;
@@ -100,13 +107,17 @@ async fn stage(config: &InstanceConfig, new: &NewVersion, mut delta: Delta) -> R
     let data_dir = config.data_dir.clone();
     let build = move || {
         delta.unpack(&staged.data_dir, staged.owner())?;
-        let Manifest { linked, files, directories, .. } = &delta.manifest;
-        // This copy may have other forks and segments of a relation than the head had.
-        for path in old.files.keys().filter(|path| relation_of(path).is_some_and(|relation| linked.contains(relation)))
-        {
-            fs::hard_link(data_dir.join(path), staged.data_dir.join(path))?;
+        let Manifest { files, directories, .. } = &delta.manifest;
+        for (new, old) in &links {
+            fs::hard_link(data_dir.join(old), staged.data_dir.join(new))?;
         }
         sync_all(&staged.data_dir, &files.keys().collect::<Vec<_>>(), directories)
     };
-    Ok(on_disk("write the upgraded data to", &config.staging_dir(), build).await?)
+    on_disk("write the upgraded data to", &config.staging_dir(), build).await?;
+    // The control file is the head's, and the linked pages are this copy's.
+    let staged = config.staged(new);
+    if !ControlData::read(config).await?.has_checksums && ControlData::read(&staged).await?.has_checksums {
+        set_checksums(&staged, false, &|_| {}).await?;
+    }
+    Ok(())
 }

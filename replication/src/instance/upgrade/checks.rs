@@ -13,8 +13,9 @@ use std::path::Path;
 const IN_CLUSTER: &str = "\
     SELECT format('transaction %L is prepared in database %I', gid, database) AS problem, \
         format('run COMMIT PREPARED %L or ROLLBACK PREPARED %1$L there', gid) AS remedy FROM pg_prepared_xacts \
-    UNION ALL SELECT format('tablespace %I exists, and an upgrade supports none', spcname), \
-        format('move its tables and indexes to pg_default, then run DROP TABLESPACE %I', spcname) FROM pg_tablespace WHERE oid >= 16384 \
+    UNION ALL SELECT format('tablespace %I is outside of the volume', spcname), \
+        format('move its tables and indexes to pg_default, then run DROP TABLESPACE %I', spcname) FROM pg_tablespace \
+        WHERE oid >= 16384 AND pg_tablespace_location(oid) <> 'pg_tblspc/' || oid \
     UNION ALL SELECT format('database %I allows no connections', datname), \
         format('run ALTER DATABASE %I ALLOW_CONNECTIONS true, or drop it', datname) \
         FROM pg_database WHERE NOT datallowconn AND datname <> 'template0' \

@@ -14,6 +14,7 @@ use super::{checks, pg_upgrade, statistics};
 use crate::atomic_files::{self, Survives};
 use crate::guard::StopMode;
 use crate::instance::config::postgresql_conf::DEFAULTS_FILE;
+use crate::instance::copy::linked_tablespaces::LinkedTablespaces;
 use crate::instance::data_directory::mark_partial;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
@@ -73,7 +74,9 @@ impl Instance {
         end_recovery(&config).await?;
         let old_files = if seal.is_some() { sealed_files } else { list(&config).await? };
 
+        let linked = LinkedTablespaces::unfold(&config).await?;
         pg_upgrade::run(&config, &staged, &prepared.origin.superuser).await?;
+        linked.fold_into(vec![config.data_dir.clone(), staged.data_dir.clone()]).await?;
         let server = PrivateServer::start(&staged, &prepared.origin.superuser).await?;
         let shared = server.session("template1").await?;
         refuse_if_any(checks::check_plugins(&shared, slots).await?)?;

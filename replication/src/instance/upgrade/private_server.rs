@@ -33,6 +33,7 @@ const FIXED: &[(&str, &str)] = &[
     ("autovacuum", "off"),
     ("jit", "off"),
     ("wal_log_hints", "on"),
+    (crate::tablespaces::ALLOW_IN_PLACE, "on"),
     // pg_upgrade 17 refuses any other value.
     ("max_slot_wal_keep_size", "-1"),
     // The files are synced once, at the end. An interrupted conversion is discarded.

@@ -43,6 +43,7 @@ fn each_obstacle_has_its_remedy() {
     for (facts, remedy) in [
         (SourceFacts { major: 14, ..fit() }, "--logical"),
         (SourceFacts { is_superuser: false, ..fit() }, "--logical"),
+        (SourceFacts { relative_tablespaces: names(["fast"]), ..fit() }, "absolute"),
         (SourceFacts { max_wal_senders: 4, ..fit() }, "max_wal_senders"),
         (SourceFacts { free_wal_senders: 1, ..fit() }, "max_wal_senders"),
         (SourceFacts { settings: pairs([("full_page_writes", "off")]), ..fit() }, "CHECKPOINT"),

@@ -74,6 +74,9 @@ impl NodeBackend {
         self.ensure_format(MOVING, "an import").await?;
         let primary = Remote::connect_to_primary(&asked.source).await.map_err(unusable)?;
         let facts = read_facts(&asked.source, &primary).await.map_err(unusable)?;
+        if !facts.tablespaces.is_empty() {
+            self.ensure_format(pgstead_types::record::OPERATOR, "a source with tablespaces").await?;
+        }
         let (record, name) = (self.consensus.record(), &asked.spec.name);
         let mut import = Import {
             cluster: ClusterId::from_u128(0),

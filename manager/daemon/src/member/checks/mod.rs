@@ -15,3 +15,4 @@ pub mod process_exit;
 pub mod refused_symlinks;
 pub mod settings;
 pub mod stalled_replay;
+pub mod taken_data;

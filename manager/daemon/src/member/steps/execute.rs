@@ -233,6 +233,9 @@ impl Executor<'_> {
                 self.note(|noted| noted.checkpointed = Some(operation))
             }
             Action::StopCleanly { .. } => self.stop_cleanly().await,
+            Action::EnableChecksums => {
+                Ok(self.instance.enable_checksums(&|percent| self.reports.progress(self.member, percent)).await?)
+            }
             Action::RemoveVolume => self.remove_volume().await,
             Action::PrepareUpgrade => Box::pin(self.prepare_upgrade()).await,
             Action::Convert => Box::pin(self.convert()).await,

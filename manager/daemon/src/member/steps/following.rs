@@ -30,9 +30,11 @@ impl Executor<'_> {
             return Err(refusal(SourceProblem::OtherSystem { system_identifier }.to_string()));
         }
         self.set_old_data_aside().await?;
+        let is_import =
+            self.context.consensus.record().imports.get(&self.cluster.id).is_some_and(|import| !import.promoted);
         self.instance
             .on_host()?
-            .copy_from_source(&login, &|percent| self.reports.progress(self.member, percent))
+            .copy_from_source(&login, is_import, &|percent| self.reports.progress(self.member, percent))
             .await?;
         Ok(())
     }
