@@ -1,7 +1,8 @@
 //! Whether a cluster survives the loss of a zone or a region, as its spec asks.
 
 use super::streaming::caught_up;
-use crate::observed::Observed;
+use crate::observed::{Observed, Presence};
+use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Finding, FindingCode};
@@ -26,6 +27,20 @@ pub(crate) fn counts_neighbours(cluster: &ClusterRecord, observed: &Observed) ->
         let neighbours = observed.neighbours(cluster, config.leader.member);
         config.sync_set.members.iter().any(|incarnation| neighbours.contains(&incarnation.member))
     })
+}
+
+/// Whether the zone or region of the last confirmed leader is lost, and has every standby of the new leader's sync set. That is the state
+/// after one of two sites has failed.
+pub(crate) fn has_lost_every_acknowledger(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> bool {
+    let [confirmed, .., newest] = cluster.configs.as_slice() else { return false };
+    let lost_place = |member| {
+        let node = cluster.members.get(&member)?.node;
+        let is_lost = matches!(observed.presence(node, policy), Presence::Gone | Presence::Silent { .. });
+        observed.places.get(&node).filter(|_| is_lost)
+    };
+    let (Some(site), standbys) = (lost_place(confirmed.leader.member), &newest.loaded().members) else { return false };
+    let is_there = |member| lost_place(member).is_some_and(|place| cluster.spec.survive.joins(place, site));
+    !standbys.is_empty() && standbys.iter().all(|standby| is_there(standby.member))
 }
 
 /// How far these members fall short of the spread over zones or regions that the spec needs. See

@@ -164,15 +164,23 @@ impl<'a> Hosts<'a> {
     }
 
     /// `Err` while an absent voter must return first. A warning if the voters are too few to spare one.
-    pub fn judge_quorum(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Result<Option<String>, String> {
+    /// A witness sends no reports, so `witness` names it while it answers.
+    pub fn judge_quorum(
+        &self,
+        node: NodeId,
+        voters: &BTreeSet<NodeId>,
+        witness: Option<NodeId>,
+    ) -> Result<Option<String>, String> {
         let is_there = |id: &NodeId| {
-            self.observed.presence(*id, self.policy) == Presence::Fresh && !self.record.maintenance.is_away(*id)
+            witness == Some(*id)
+                || (self.observed.presence(*id, self.policy) == Presence::Fresh
+                    && !self.record.maintenance.is_away(*id))
         };
         let mut others = voters.iter().copied().filter(|id| *id != node);
         if !voters.contains(&node) || others.clone().filter(is_there).count() * 2 > voters.len() {
             return Ok(None);
         }
-        match others.find(|id| !is_there(id)).and_then(|id| self.record.nodes.get(&id)) {
+        match others.find(|id| !is_there(id)).and_then(|id| self.record.node_or_witness(id)) {
             Some(absent) => {
                 Err(format!("the voter {} is unreachable or shuts down, so the quorum needs this host", absent.name))
             }
@@ -213,14 +221,14 @@ impl<'a> Hosts<'a> {
     }
 
     /// The host that holds the lock, and what it waits for. It may go when it waits for nothing.
-    pub fn findings(&self, voters: &BTreeSet<NodeId>) -> Vec<Finding> {
+    pub fn findings(&self, voters: &BTreeSet<NodeId>, witness: Option<NodeId>) -> Vec<Finding> {
         let Some(lock) = self.record.maintenance.lock else { return Vec::new() };
         let Some(name) = self.record.nodes.get(&lock.node).map(|node| &node.name) else { return Vec::new() };
         let waits = match lock.returning {
             true => self.unhealthy(lock.node),
-            false => {
-                Vec::from_iter(self.judge_quorum(lock.node, voters).err().into_iter().chain(self.waits(lock.node)))
-            }
+            false => Vec::from_iter(
+                self.judge_quorum(lock.node, voters, witness).err().into_iter().chain(self.waits(lock.node)),
+            ),
         };
         let text = format!(
             "{name} has been in maintenance since {}. Its members are not replaced, and no other host can begin one. End it with \

@@ -217,7 +217,7 @@ pub(crate) fn await_confirmation(
 }
 
 /// With durability `available`, shrinks an unconfirmed sync set after `degrade_after` to the standbys that have flushed the end of
-/// recovery.
+/// recovery. It does not wait for standbys that were lost with the old leader's zone or region.
 /// This is safe: the epoch has acknowledged nothing, and its leader has all earlier commits.
 /// If reachable standbys cannot connect to this leader, another leader is tried first.
 fn degrade(
@@ -234,7 +234,7 @@ fn degrade(
         return Plan::default();
     }
     let until = memory.set.short_since(cluster.epoch, observed) + policy.degrade_after;
-    if observed.now < until {
+    if observed.now < until && !zone_survival::has_lost_every_acknowledger(cluster, observed, policy) {
         return Plan::default().until(until);
     }
     if let Some(plan) =

@@ -198,9 +198,12 @@ pub struct Tokens {
     /// The access token that made each join token.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub join_makers: BTreeMap<TokenId, AccessTokenId>,
-    /// The join tokens that admit an edge. All others admit a full node.
+    /// The join tokens that admit an edge.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub for_edges: BTreeSet<TokenId>,
+    /// The join tokens that admit a witness. All others admit a full node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub for_witness: BTreeSet<TokenId>,
     /// The clusters of each project. `default` is listed from its first token on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, ProjectClusters>,

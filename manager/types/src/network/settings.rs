@@ -1,4 +1,4 @@
-//! The deployment's optional network features, and their changes. Nothing here is secret: edges get all of it.
+//! The deployment's optional network features, and their changes. No setting is secret: edges get all of them.
 
 use super::addresses::SharedAddress;
 use super::balancer::Balancer;
@@ -120,5 +120,18 @@ pub enum NetworkChange {
     /// Its key is refused for good.
     RemoveEdge {
         id: NodeId,
+    },
+
+    /// Adds a join token that admits only a witness. It needs the format [`crate::record::OPERATOR`].
+    AddWitnessToken {
+        id: TokenId,
+        secret_sha256: String,
+        expires_at: WallTime,
+        by: AccessTokenId,
+    },
+    /// Sets [`crate::record::Record::witness`], and needs the same format. The entry that removes a node removes the witness too.
+    AdmitWitness {
+        token: TokenId,
+        witness: crate::record::WitnessRecord,
     },
 }

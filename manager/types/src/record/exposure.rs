@@ -44,6 +44,7 @@ pub enum ExposedKind {
     JoinToken,
     Follower,
     Joins,
+    WitnessKey,
     ConnectionStrings,
     Ca,
     Password,
@@ -68,6 +69,7 @@ impl ExposedKind {
             Self::JoinToken => "join_token",
             Self::Follower => "follower",
             Self::Joins => "joins",
+            Self::WitnessKey => "witness_key",
             Self::ConnectionStrings => "connection_strings",
             Self::Ca => "ca",
             Self::Password => "password",
@@ -145,6 +147,7 @@ impl Record {
             values.extend(repository.location.credentials.as_ref().map(|key| key.secret_access_key.expose()));
         }
         values.extend(self.webhooks.values().flat_map(|webhook| [webhook.secret.expose(), webhook.url.expose()]));
+        values.extend(self.witness.iter().map(|witness| witness.key.expose()));
         values.into_iter().filter(|value| !value.is_empty()).map(Fingerprint::of).collect()
     }
 
@@ -206,6 +209,12 @@ impl Record {
             let (name, also) = (&link.name, link.server().map(|server| format!(", and change the login on {server}")));
             let remedy = format!("run `pgstead link remove {name}`{}", also.unwrap_or_default());
             all.push(Exposed::new(ExposedKind::Link, name, format!("the logins of link {name}"), remedy));
+        }
+        if let Some(witness) = self.witness.as_ref().filter(|witness| self.was_exposed(witness.key.expose())) {
+            let name = &witness.name;
+            let what = format!("the key that seals the record on the witness {name}");
+            let remedy = format!("run `pgstead node remove {name}`, and join the witness again with an empty data_dir");
+            all.push(Exposed::new(ExposedKind::WitnessKey, name, what, remedy));
         }
         all.extend(self.exposed_ca(None, "deployment"));
         for cluster in self.clusters.values().filter(|cluster| cluster.is_in_service()) {
@@ -361,6 +370,8 @@ impl Record {
         let mut names: Vec<String> = recent.map(|node| format!("{} at {}", node.name, node.host)).collect();
         let edges = self.network.edges.values().filter(|edge| edge.joined_at.plus(RECENT_JOINS) >= lock_out.at);
         names.extend(edges.map(|edge| format!("the edge {} at {}", edge.name, edge.host)));
+        let witness = self.witness.iter().filter(|witness| witness.joined_at.plus(RECENT_JOINS) >= lock_out.at);
+        names.extend(witness.map(|witness| format!("the witness {} at {}", witness.name, witness.host)));
         let what =
             format!("the intruder may have admitted one of the nodes that joined recently: {}", names.join(", "));
         let remedy = "change the tokens first, and lock out every node that you do not know";

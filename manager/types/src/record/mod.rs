@@ -50,6 +50,7 @@ pub use state::repository::{CatchUp, Drilled, Proven, RepositoryRecord, Restored
 pub use state::secrets::{ClusterSecrets, RolePasswords};
 pub use state::sessions::KeptSessions;
 pub use state::sources::{Import, Promotion};
+pub use state::witness::WitnessRecord;
 pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
 pub use transitions::cancellation::Cancellable;
@@ -158,6 +159,8 @@ pub struct Record {
     /// The pause of the whole deployment. Each cluster notes whether it holds for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<WitnessRecord>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -28,6 +28,7 @@ mod sessions;
 mod sources;
 mod upstreams;
 mod webhooks;
+mod witness;
 
 pub(super) const APP: ClusterId = ClusterId::from_u128(100);
 

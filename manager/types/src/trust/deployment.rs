@@ -26,7 +26,7 @@ pub struct DeploymentTrust {
     pub rotation: Option<Rotation>,
     #[serde(default, skip_serializing_if = "LockOuts::is_default")]
     pub lock_outs: LockOuts,
-    /// The names of the removed nodes that were edges, and so have held no secret.
+    /// The names of the removed nodes that were edges or witnesses, and so have held no secret.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub removed_edges: BTreeMap<NodeId, String>,
 }

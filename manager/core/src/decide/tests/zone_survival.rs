@@ -2,6 +2,7 @@
 
 use crate::observed::testing::{END, World, at, lag, node, set, world};
 use pgstead_types::record::{ClusterChange, EpochReason};
+use pgstead_types::spec::Durability;
 use pgstead_types::survival::{Place, Survive};
 
 /// Five members in three zones: leader `a` with `b`, `c` with `d`, and `e` alone.
@@ -47,4 +48,18 @@ fn hosts_that_were_given_one_zone_are_an_error_and_commits_go_on() {
     world.decide_and_apply().unwrap();
     assert_eq!(world.record.config().unwrap().sync_set, set(&["b", "c", "d", "e"], 1));
     assert_eq!(world.findings(), ["members_too_close"]);
+}
+
+#[test]
+fn a_new_leader_does_not_wait_for_standbys_that_were_lost_with_the_old_one() {
+    let degrades_at_once = |standbys: &[&str], gone: &[&str], durability| {
+        let world = five().recorded(|record| record.spec.durability = durability);
+        let world = gone.iter().fold(world, |world, name| world.gone(name));
+        let change = world.chosen("c", set(standbys, 1)).promotes("c").noted("c").decide().change;
+        matches!(change, Some(ClusterChange::SetSyncSet { .. }))
+    };
+    assert!(degrades_at_once(&["a", "b"], &["a", "b"], Durability::Available));
+    assert!(!degrades_at_once(&["a", "b"], &["a", "b"], Durability::Strict));
+    assert!(!degrades_at_once(&["a", "b"], &["a"], Durability::Available), "b may still connect");
+    assert!(!degrades_at_once(&["a", "b", "e"], &["a", "b", "e"], Durability::Available), "e is in another zone");
 }

@@ -42,6 +42,9 @@ const LISTED: &[(&str, &str, Setter)] = &[
             crate::links::Link::for_upgrade(crate::LinkId::from_u128(1), "eu".into(), APP, APP, new, WallTime(0));
         record.links.insert(link.id, link);
     }),
+    ("WitnessRecord.key", "witness_key:w", |record, key| {
+        record.witness = Some(WitnessRecord { key, ..super::witness::witness() });
+    }),
     ("Webhook.secret", "webhook:pager", |record, new| webhook(record).secret = new),
     ("Webhook.url", "webhook_url:pager", |record, new| webhook(record).url = new),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),

@@ -94,6 +94,7 @@ impl Record {
                 held.service = *service;
                 self.note(*at, EventKind::NodeServiceChanged, message, None, Some(*node));
             }
+            Command::RemoveNode { at, node } if self.is_witness(*node) => self.remove_witness(*at),
             Command::RemoveNode { at, node } => {
                 let known = self.nodes.get(node).ok_or_else(|| not_found("node", node))?;
                 // Members of a cluster that is being deleted do not block the node's removal. They are forgotten with the node.
@@ -158,6 +159,8 @@ impl Record {
                     self.skip_event_numbers();
                 }
                 self.recover_quorum(*at, *recovery, *node, by, lost);
+                // Its log belongs to the lost group.
+                self.remove_witness(*at);
                 self.recover_trust(lost);
                 self.halt_upgrades();
             }
@@ -213,7 +216,8 @@ impl Record {
 
     pub(super) fn check_node_name(&self, node: &NodeRecord) -> Result<(), Refusal> {
         let is_taken = self.node_named(&node.name).is_some_and(|other| other.id != node.id)
-            || self.network.edges.values().any(|edge| edge.name == node.name);
+            || self.network.edges.values().any(|edge| edge.name == node.name)
+            || self.witness.as_ref().is_some_and(|witness| witness.name == node.name);
         if is_taken { Err(Refusal::Exists { what: "node".into(), name: node.name.clone() }) } else { Ok(()) }
     }
 

@@ -1,5 +1,6 @@
 //! Begins the format versions of the record, and refuses an entry whose version has not begun.
 
+use crate::access::tokens::AccessChange;
 use crate::network::settings::NetworkChange;
 use crate::projects::ProjectChange;
 use crate::record::command::Command;
@@ -37,6 +38,13 @@ impl Command {
             } if quotas.isolated => (OPERATOR, "a project that allows only isolated clusters"),
             Self::AddRepository { repository, .. } if repository.location.is_azure_or_google() => {
                 (OPERATOR, "a repository on Azure or Google Cloud Storage")
+            }
+            Self::Network {
+                change: NetworkChange::AddWitnessToken { .. } | NetworkChange::AdmitWitness { .. },
+                ..
+            } => (OPERATOR, "a witness"),
+            Self::Access { change: AccessChange::Sso { .. } | AccessChange::LogIn { .. }, .. } => {
+                (OPERATOR, "single sign-on")
             }
             Self::Pause { .. } => (OPERATOR, "a pause"),
             Self::Maintenance { .. } => (OPERATOR, "the maintenance of a host"),

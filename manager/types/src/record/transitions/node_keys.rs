@@ -42,6 +42,9 @@ impl Record {
         if self.tokens.for_edges.contains(&token) {
             return Err(bad_token("for an edge, and admits no full node"));
         }
+        if self.tokens.for_witness.contains(&token) {
+            return Err(bad_token("for a witness, and admits no full node"));
+        }
         let recorded_root = self.trust.node_keys.get(&node.id).map(|key| key.root_pem.as_str());
         match held.used_by {
             // A node that has already joined with this token repeats its request because the answer was lost. Report success again.
@@ -54,7 +57,9 @@ impl Record {
             return Err(conflict("the deployment has just begun to require a key from each node; join again"));
         }
         // A host with a key chooses its own id, because its root names the id.
-        let is_present = self.nodes.contains_key(&node.id) || self.network.edges.contains_key(&node.id);
+        let is_present = self.nodes.contains_key(&node.id)
+            || self.network.edges.contains_key(&node.id)
+            || self.witness.as_ref().is_some_and(|witness| witness.id == node.id);
         if root_pem.is_some() && (is_present || self.removed_nodes.contains(&node.id)) {
             return Err(conflict(format!(
                 "the node id {} was used before; join again with an empty data_dir",
@@ -107,6 +112,7 @@ impl Record {
     /// Counts a node or an edge as removed for good, and drops its key.
     pub(super) fn revoke_node(&mut self, node: NodeId) {
         self.forget_edge(node);
+        self.witness.take_if(|witness| witness.id == node);
         let is_new = self.removed_nodes.insert(node);
         let had_key = self.trust.node_keys.remove(&node).is_some();
         // The entries of older builds must replay to the record that those builds had, which has no serial.

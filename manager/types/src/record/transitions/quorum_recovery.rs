@@ -34,7 +34,7 @@ impl Record {
         by: &str,
         lost: &BTreeSet<NodeId>,
     ) {
-        let name = |id: &NodeId| self.nodes.get(id).map_or_else(|| id.to_string(), |node| node.name.clone());
+        let name = |id: &NodeId| self.node_or_witness(*id).map_or_else(|| id.to_string(), |node| node.name.clone());
         let names: Vec<String> = lost.iter().map(name).collect();
         let message = format!(
             "{by} recovered the record on node {} at revision {} (recovery {recovery}); lost for good: {}",

@@ -24,10 +24,14 @@ impl Record {
         self.webhooks.values().filter_map(|webhook| finding(webhook, &self.access_tokens(), now)).collect()
     }
 
-    /// The `host` of every node and edge: a name or an IP address.
+    /// The `host` of every node, edge and witness: a name or an IP address.
     pub fn host_names(&self) -> impl Iterator<Item = &str> {
         let edges = self.network.edges.values().map(|edge| edge.host.as_str());
-        self.nodes.values().map(|node| node.host.as_str()).chain(edges)
+        self.nodes
+            .values()
+            .map(|node| node.host.as_str())
+            .chain(edges)
+            .chain(self.witness.iter().map(|witness| witness.host.as_str()))
     }
 
     /// The deployment's ports, and its addresses as far as they need no DNS.
@@ -37,6 +41,7 @@ impl Record {
         let addresses = self.host_names().filter_map(|host| host.parse().ok()).chain(shared).collect();
         let daemons = self.nodes.values().map(|node| node.port).chain(network.edges.values().map(|edge| edge.port));
         let single: BTreeSet<u16> = daemons
+            .chain(self.witness.iter().map(|witness| witness.port))
             .chain(network.shared_port)
             .chain(network.health_port())
             .chain(network.replays.values().map(|replay| replay.port))

@@ -81,14 +81,15 @@ impl Record {
                 "not every node has a recorded key yet; `pgstead status` names the nodes to wait for",
             ));
         }
-        if self.nodes.contains_key(&id) || self.removed_nodes.contains(&id) {
+        if self.node_or_witness(id).is_some() || self.removed_nodes.contains(&id) {
             return Err(conflict(format!("the id {id} was used before; join again with an empty data_dir")));
         }
         let mut others = self.network.edges.iter().filter(|(other, _)| **other != id);
         if others.clone().count() >= EDGES_MAX {
             return Err(conflict(format!("a deployment has at most {EDGES_MAX} edges; remove one first")));
         }
-        if self.node_named(&edge.name).is_some() || others.any(|(_, other)| other.name == edge.name) {
+        let is_taken = self.node_named(&edge.name).is_some() || self.find_witness(&edge.name).is_some();
+        if is_taken || others.any(|(_, other)| other.name == edge.name) {
             return Err(Refusal::Exists { what: "node".into(), name: edge.name.clone() });
         }
         Ok(())

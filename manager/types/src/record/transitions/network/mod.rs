@@ -8,6 +8,7 @@ mod mesh;
 mod ports;
 mod replays;
 mod shared_port;
+mod witness;
 
 use crate::network::settings::NetworkChange;
 use crate::record::refusal::Refusal;
@@ -46,6 +47,11 @@ impl Record {
             }
             NetworkChange::AdmitEdge { token, id, edge } => self.admit_edge(at, *token, *id, edge)?,
             NetworkChange::RemoveEdge { id } => self.remove_edge(at, *id)?,
+
+            NetworkChange::AddWitnessToken { id, secret_sha256, expires_at, by } => {
+                self.add_witness_token(at, *id, secret_sha256, *expires_at, *by)?
+            }
+            NetworkChange::AdmitWitness { token, witness } => self.admit_witness(at, *token, witness)?,
         }
         self.begin_format(REGIONS);
         Ok(())
