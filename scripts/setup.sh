@@ -5,7 +5,7 @@
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
 #   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
-#              arping; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
+#              arping; pgBackRest; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
 #              server, an accessibility checker, OCI images of this machine's Postgres, and a registry for them
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
@@ -117,6 +117,7 @@ check_test() {
     has bird || [ -x /usr/sbin/bird ] || packages+=(bird2)
     has unbound || [ -x /usr/sbin/unbound ] || packages+=(unbound)
     has haproxy || [ -x /usr/sbin/haproxy ] || packages+=(haproxy)
+    has pgbackrest || packages+=(pgbackrest)
     has dig || packages+=(bind9-dnsutils)
     has arping || packages+=(iputils-arping)
     has wg || packages+=(wireguard-tools)

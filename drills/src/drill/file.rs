@@ -175,7 +175,9 @@ impl Source<'_> {
         }
         spec.check().map_err(|error| origin.refuses(format!("in [cluster]: {error}")))?;
         // The rules for clients name production's addresses and servers, and would lock out the drill's own load.
-        Ok(ClusterSpec { clients: Default::default(), ..spec })
+        // Its WAL must stay out of production's archive.
+        let settings = pgstead_types::spec::archive::without_command(&spec.settings);
+        Ok(ClusterSpec { clients: Default::default(), settings, ..spec })
     }
 
     fn timing(&self, keys: &BTreeMap<Spanned<String>, u32>) -> Result<TimingConfig, Mistake> {

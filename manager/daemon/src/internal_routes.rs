@@ -14,7 +14,7 @@ use crate::error_chain::chain;
 use crate::images::{self, LayerRequest};
 use crate::lease::{REFUSE_ELECTIONS, RefusalQueues};
 use crate::member::settings_check::{CHECK_SETTINGS, CHECK_SOURCE};
-use crate::member::{fetch_delta, fetch_wal, followers, near_copy, timeline_start};
+use crate::member::{fetch_delta, fetch_wal, followers, near_copy, own_archive, timeline_start};
 use crate::member_state::latest_reports::Reports;
 use crate::network::address_check::{self, Greeted};
 use crate::network::callers::{self, Caller, forbidden};
@@ -167,6 +167,10 @@ fn among_members(handlers: Handlers<Internal>) -> Handlers<Internal> {
         .on(followers::LIST, |node, _, member| async move {
             let instance = node.backend.instances.get(member).map_err(Declined::unavailable)?;
             instance.observe_followers().await.map_err(Declined::unavailable)
+        })
+        .on(own_archive::PROGRESS, |node, _, member| async move {
+            let instance = node.backend.instances.get(member).map_err(Declined::unavailable)?;
+            instance.archive_progress().await.map_err(Declined::unavailable)
         })
 }
 

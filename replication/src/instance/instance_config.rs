@@ -25,6 +25,9 @@ pub struct InstanceConfig {
     pub wal_dir: Option<PathBuf>,
     /// The directory for sockets, logs, configuration and TLS files, outside the volume. Its path has at most [`RUN_DIR_BYTES_MAX`] bytes.
     pub run_dir: PathBuf,
+    /// Where each start links the data directory and the socket for backup programs. Only the daemon can write there.
+    #[serde(default)]
+    pub stable_dir: Option<PathBuf>,
     /// The OS user that runs Postgres. `None` means the user of this process.
     pub run_as: Option<RunAs>,
     /// The container of all programs. With an image, `bin_dir` is a path in that image.

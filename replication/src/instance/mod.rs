@@ -2,8 +2,10 @@
 //! the step that the next probe calls for, gives the same result. Code that needs no running instance is a plain function.
 //!
 //! Each module uses only the modules before it in this list: `instance_config`, `error`, `disk`, `connection`, `handle`, `wal`,
-//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `observe`, `error_on_wire`.
+//! `data_directory`, `config`, `slots`, `clients`, `archive`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `observe`,
+//! `error_on_wire`.
 
+mod archive;
 mod clients;
 mod config;
 mod connection;
@@ -22,6 +24,8 @@ mod slots;
 mod upgrade;
 mod wal;
 
+pub use archive::progress::{ArchiveGap, ArchiveProgress};
+pub use archive::upkeep::{ArchiveSeen, archive_bound, wal_size_in};
 pub use clients::consumer_role::Consumer;
 pub(crate) use clients::imported_roles;
 pub use clients::login_check::LoginResult;

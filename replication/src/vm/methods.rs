@@ -198,6 +198,9 @@ methods! {
     Lasts finish_wal() -> Done<Lsn>;
     Asks allow_sparse_segments() now -> ();
     Asks end_sparse_segments() -> Done;
+    Asks archive_progress() -> Done<Vec<ArchiveProgress>>;
+    Lasts tend_archive(timeline: val Timeline, heard: ref [ArchiveProgress]) -> Done<ArchiveSeen>;
+    Lasts forget_archive() -> Done;
 
     // Observations.
     Lasts changed_collations(scan: val CollationScan) -> Done<Vec<String>>;

@@ -165,6 +165,7 @@ impl Cluster {
             data_dir: root.join("data"),
             wal_dir: None,
             run_dir: root.join("run"),
+            stable_dir: None,
             run_as: Some(self.owner),
             listen_host: "127.0.0.1".to_string(),
             port,

@@ -1,6 +1,6 @@
 //! Keeps secrets in Postgres settings out of every answer, event and log line. pgstead's own passwords and keys are not part of a spec.
 
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, archive};
 
 /// Stands for a setting's present value.
 pub const HIDDEN: &str = "<secret>";
@@ -8,8 +8,11 @@ pub const HIDDEN: &str = "<secret>";
 /// Words in the name of an extension's or an application's setting, such as `app.jwt_secret` or `app.jwtSecret`.
 const SECRET_WORDS: [&str; 7] = ["credential", "key", "pass", "passphrase", "password", "secret", "token"];
 
-/// Judges by the setting's name, and by a password in a connection string or a URL.
+/// Judges by the setting's name, and by a password in a connection string or a URL. No rule finds a secret in a shell command.
 pub fn is_secret(name: &str, value: &str) -> bool {
+    if archive::is_command(name) {
+        return true;
+    }
     let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
     let is_word = |word: &str| {
         let has = |secret: &&str| word.ends_with(secret) || word.ends_with(&format!("{secret}s"));
@@ -95,6 +98,7 @@ mod tests {
             ("app.source", "host=a password = x", true),
             ("app.source", "postgres://app:x@db/app", true),
             ("app.source", "postgres://app@db:5432/app", false),
+            ("Archive_Command", "push --key x %p", true),
             ("password_encryption", "md5", false),
             ("passwordcheck.min_length", "12", false),
             ("app.keyboard", "de", false),

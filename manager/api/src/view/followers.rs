@@ -144,7 +144,7 @@ impl FollowerCredentials {
             database: cluster.spec.database.clone(),
             owner: cluster.spec.owner.clone(),
             owner_password: cluster.secrets.owner_password.clone(),
-            settings: cluster.spec.settings.clone(),
+            settings: pgstead_types::spec::archive::without_command(&cluster.spec.settings),
             logical_replication: cluster.spec.logical_replication,
             md5_roles: methods.filter(|(_, method)| **method == Method::Md5).map(|(role, _)| role.clone()).collect(),
         }

@@ -3,19 +3,22 @@
 use super::layout::{or_dash, size, table, words};
 use pgstead_api::view::{SlotView, SlotsView};
 use pgstead_types::backups::SLOT_PREFIX;
+use pgstead_types::spec::archive;
 
 /// In one line: how much a slot may keep, and how many there are.
 pub fn summary(view: &SlotsView) -> String {
     let members = view.slots.iter().filter(|slot| slot.member.is_some()).count();
     let repositories = view.slots.iter().filter(|slot| slot.name.starts_with(SLOT_PREFIX)).count();
-    let others = (view.total as usize).saturating_sub(members + repositories);
+    let archives = view.slots.iter().any(|slot| slot.name == archive::SLOT);
+    let others = (view.total as usize).saturating_sub(members + repositories + usize::from(archives));
+    let archive = if archives { "1 of archive_command, " } else { "" };
     let repositories = if repositories == 0 { String::new() } else { format!("{repositories} of repositories, ") };
     let how = if view.automatic { " (automatic)" } else { "" };
     let budget = match view.budget_bytes {
         Some(_) => format!("each may keep {} of WAL{how}", size(view.budget_bytes)),
         None => "each may keep any amount of WAL".to_string(),
     };
-    format!("{members} of members, {repositories}{others} of users; {budget}")
+    format!("{members} of members, {repositories}{archive}{others} of users; {budget}")
 }
 
 pub fn slots(view: &SlotsView, width: u16) -> String {
@@ -33,6 +36,7 @@ fn row(slot: &SlotView) -> Vec<String> {
         (Some(member), _) => member.clone(),
         (None, Some(database)) => format!("database {database}"),
         (None, None) if slot.name.starts_with(SLOT_PREFIX) => "a repository".to_string(),
+        (None, None) if slot.name == archive::SLOT => archive::COMMAND.to_string(),
         (None, None) => "-".to_string(),
     };
     let kind = match &slot.plugin {

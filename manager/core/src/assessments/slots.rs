@@ -31,6 +31,10 @@ pub(crate) fn findings(
         return Vec::new();
     };
     let about = |slot: &SlotSeen| {
+        // The leader's node reports on the archive.
+        if slot.name == pgstead_types::spec::archive::SLOT {
+            return Vec::new();
+        }
         if slot.lost {
             return vec![lost_finding(cluster, seen, slot)];
         }

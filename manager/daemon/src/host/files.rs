@@ -103,6 +103,10 @@ impl Layout {
     pub fn run(&self) -> PathBuf {
         self.root.join("run")
     }
+    /// For each cluster with an `archive_command`, a directory with links to its member's data and socket.
+    pub fn cluster_links(&self) -> PathBuf {
+        self.root.join("clusters")
+    }
     pub fn gateway(&self) -> PathBuf {
         self.root.join("gateway")
     }

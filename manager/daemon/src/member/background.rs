@@ -6,6 +6,7 @@ use super::checks::{
 };
 use super::checks::{huge_pages::HugePageWatch, limits::LimitWatch};
 use super::periodic::Turn;
+use super::upkeep::own_archive::ArchiveWatch;
 use super::upkeep::{followers::FollowerWatch, replication_slots::SlotWatch, roles_and_databases::ObjectsWatch};
 use crate::member_state::durable_notes::Notes;
 use pgstead_types::report::limits::LimitsSeen;
@@ -14,6 +15,7 @@ use pgstead_types::{Bytes, Finding, Step, objects::ObjectsSeen, settings::Settin
 #[derive(Default)]
 pub struct Background {
     pub slots: SlotWatch,
+    pub archive: ArchiveWatch,
     objects: ObjectsWatch,
     followers: FollowerWatch,
     settings: SettingsWatch,
@@ -46,6 +48,7 @@ impl Background {
         self.collations.look(turn);
         let mut findings = self.followers.look(turn);
         findings.extend(self.logins.look(turn).into_iter().chain(self.replay.finding(turn)));
+        findings.extend(self.archive.look(turn));
         let limits = self.limits.look(turn);
         findings.extend(self.limits.findings().map(|finding| finding.on_cluster(cluster.id)));
         if let Some(member) = cluster.members.get(&seen.member) {

@@ -127,6 +127,7 @@ impl MemberTask {
             self.volume_error = None;
         }
         let settings = self.background.slots.settings(cluster, self.member);
+        let settings = self.background.archive.adjust(record, cluster, settings);
         let tls = self.certificates.calc_wanted(&self.context, record, cluster)?;
         let unknown = || instance_config::SetupError::Unknown(format!("member {}", self.member));
         let (member, volume) = (cluster.held(self.member).ok_or_else(unknown)?, self.volume.as_ref());

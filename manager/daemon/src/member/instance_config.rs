@@ -11,6 +11,7 @@ use pgstead_replication::{AnyInstance, GuardLaunch, InstanceConfig, InstanceErro
 use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Source};
 use pgstead_types::report::Upstream;
+use pgstead_types::spec::Runtime;
 use pgstead_types::timing::TimingConfig;
 use pgstead_volumes::Volume;
 
@@ -48,6 +49,9 @@ pub fn instance_config(
     let run_dir = context.layout.run().join(member.id.short());
     // While the member has no volume, its configuration still needs a data directory. Use a placeholder path that never holds data.
     let data_dir = volume.map_or_else(|| run_dir.join("no-volume"), |volume| volume.path.join("pgdata"));
+    // While a name passes from one cluster to another, neither may claim it. A container could not follow the links.
+    let has_name = cluster.aside.is_none() && cluster.takes_place.is_none();
+    let is_linked = has_name && cluster.spec.archive_command().is_some() && environment.runtime == Runtime::Process;
     let config = InstanceConfig {
         bin_dir: Default::default(),
         container: None,
@@ -56,6 +60,7 @@ pub fn instance_config(
         data_dir,
         wal_dir: volume.and_then(|volume| volume.wal.as_ref()).map(|wal| wal.path.clone()),
         run_dir,
+        stable_dir: is_linked.then(|| context.layout.cluster_links().join(&cluster.spec.name)),
         run_as: context.run_as,
         listen_host: context.config.listen_host(),
         port: cluster.ports.postgres,
@@ -94,6 +99,7 @@ pub fn refresh(instance: &AnyInstance, wanted: InstanceConfig) {
         && held.bin_dir == wanted.bin_dir
         && (held.run_as, &held.container, &held.vm) == (wanted.run_as, &wanted.container, &wanted.vm)
         && (held.forked, held.follows) == (wanted.forked, wanted.follows)
+        && held.stable_dir == wanted.stable_dir
         && held.links == wanted.links
         && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;

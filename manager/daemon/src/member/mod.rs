@@ -22,7 +22,7 @@ pub use killpoint::pass_link_state;
 pub use steps::{fetch_delta, fetch_wal, near_copy, timeline_start};
 pub use supervise::supervise;
 pub use task::MemberTask;
-pub use upkeep::followers;
+pub use upkeep::{followers, own_archive};
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 

@@ -12,7 +12,7 @@ const SETTINGS_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 256;
 
 /// Settings that all members must share, besides those that Postgres itself compares with the primary's.
-const SHARED: [(&str, &str); 10] = [
+const SHARED: [(&str, &str); 11] = [
     ("track_commit_timestamp", "a standby takes the primary's value"),
     ("shared_preload_libraries", "any member may need the libraries to replay WAL or to lead"),
     ("session_preload_libraries", "the hosts' software is checked against the cluster's settings"),
@@ -20,6 +20,7 @@ const SHARED: [(&str, &str); 10] = [
     ("max_slot_wal_keep_size", "every member keeps WAL for the others"),
     ("max_logical_replication_workers", "subscriptions must survive a change of leader"),
     ("default_transaction_read_only", "a change of leader would then stop or allow writes"),
+    ("archive_command", "each leader continues the same archive"),
     ("scram_iterations", "passwords belong to the cluster"),
     ("cron.launch_active_jobs", "a copy of the cluster must be able to turn its jobs off"),
     ("recovery_min_apply_delay", "pgstead has no delayed standbys"),

@@ -1,5 +1,6 @@
 //! A cluster's spec: the configuration that a user asks for. Every field is validated here before it is recorded.
 
+pub mod archive;
 mod autoscale;
 mod bounds;
 mod choices;
@@ -114,10 +115,11 @@ impl ClusterSpec {
         }
     }
 
-    /// The settings that members run with: those of the spec, and those that follow from its memory and its `[log]`.
+    /// The settings that members run with: those of the spec, and those that follow from its memory, its `[log]` and its `archive_command`.
     pub fn effective_settings(&self) -> Settings {
         let mut settings = self.settings_with_memory();
         settings.extend(self.log.settings());
+        settings.extend(self.archive_command().map(|_| ("archive_mode".to_string(), "on".to_string())));
         settings
     }
 

@@ -1,6 +1,7 @@
 //! The configuration files of one Postgres: their content, reloads, and checks of settings and certificates.
 
 pub mod alter_system;
+pub mod archive_script;
 pub mod certificate_check;
 pub mod client_lines;
 mod client_lines_check;

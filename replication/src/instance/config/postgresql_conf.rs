@@ -3,10 +3,11 @@
 //! The configuration files are in the run directory, outside the volume. So a full volume cannot block a promise, and a copy of another
 //! member's data directory never brings that member's configuration along.
 
-use super::{reserved_connections, sync_standby_names};
+use super::{archive_script, reserved_connections, sync_standby_names};
 use crate::instance::InstanceConfig;
 use crate::instance::handle::applied_config::{Applied, Follow};
 use pgstead_types::lease::SILENCE_MS_DEFAULT;
+use pgstead_types::spec::archive;
 use std::path::PathBuf;
 
 /// `max_wal_senders` of a new cluster. Seven streaming members and their base backups need fewer than twenty. The rest is for consumers,
@@ -79,6 +80,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("recovery_target_timeline", "latest");
     set("restore_command", "");
     set("archive_mode", "off");
+    set("archive_command", &archive_script::setting(config));
     // Only standbys get short timeouts for WAL receivers. On a leader they would also apply to subscription workers, so Postgres' defaults
     // stay there.
     if !applied.leads {
@@ -125,7 +127,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     if config.forked {
         set("max_logical_replication_workers", "0");
     }
-    for (name, value) in &config.settings {
+    for (name, value) in config.settings.iter().filter(|(name, _)| !archive::is_command(name)) {
         set(name, value);
     }
     if applied.workers_held && applied.leads {

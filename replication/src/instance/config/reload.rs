@@ -3,7 +3,7 @@
 use super::alter_system::Server;
 use super::certificate_check::check_shown_certificate;
 use super::postgresql_conf::{conf_path, render_conf};
-use super::{ldap_client, pg_hba};
+use super::{archive_script, ldap_client, pg_hba};
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
@@ -54,6 +54,7 @@ impl Instance {
             write("tls/server.crt", config.tls.cert_pem.as_bytes())?;
             write("tls/server.key", config.tls.key_pem.expose().as_bytes())?;
             ldap_client::write_files(&config)?;
+            archive_script::write(&config)?;
             write("pg_hba.conf", pg_hba::render_hba(&pg_hba::Rules::of(&config, &applied)).as_bytes())?;
             write("pg_ident.conf", pg_hba::render_ident(&local_users, applied.wanted.admitted.as_ref()).as_bytes())?;
             // Write `postgresql.conf` last, so that a backend with its generation also has the new `pg_hba.conf` and `pg_ident.conf`.

@@ -139,6 +139,7 @@ pub mod tests {
             data_dir: PathBuf::new(),
             wal_dir: None,
             run_dir: PathBuf::new(),
+            stable_dir: None,
             run_as: None,
             listen_host: String::new(),
             port: 0,

@@ -73,6 +73,7 @@ impl Instance {
                 own: existing.last().copied().unwrap_or(own).max(own),
             });
         }
+        self.take_over_archive(position, timeline).await;
         // Create a history file for every lower timeline from `oldest` on, not only those above this member's own. A standby on an older timeline requests
         // each history file on the way, and a copied data directory lacks the old ones.
         on_disk("burn timelines in", &pg_wal.clone(), move || {

@@ -3,6 +3,7 @@
 
 use crate::atomic_files::{self, Survives};
 use crate::guard::{GuardClient, GuardError, GuardPaths, StopMode};
+use crate::instance::archive::stable_paths;
 use crate::instance::config::alter_system;
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::connection::local_sql::{NoConnection, Sql};
@@ -31,6 +32,8 @@ const WATCHED: Duration = Duration::from_secs(5);
 const ASK_ANYWAY: Duration = Duration::from_secs(1);
 /// How long the last process may take to exit after SIGKILL. Only a process that is stuck in the kernel, as on a dead disk, takes longer.
 const FENCE_TIME_MAX: Duration = Duration::from_secs(30);
+/// A shutdown waits for `archive_command` for a quarter of its deadline, and at most this long.
+const ARCHIVER_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The options for starting a member's Postgres as a standby.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -107,6 +110,7 @@ impl Instance {
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
         args.extend(alter_system::pinned_arguments());
+        args.extend(stable_paths::publish(&config));
         self.enter_cgroup(&guard);
         let postmaster = config.programs().start_postmaster(&guard, args).await?;
         // The postmaster starts with the files just written, so they are in effect without a reload.
@@ -172,11 +176,22 @@ impl Instance {
             Ok(()) | Err(GuardError::Refused { .. }) => {}
             Err(error) => return Err(error.into()),
         }
+        let mut spares_archiver = true;
         loop {
-            if guard.status().await?.tree_empty {
+            let status = guard.status().await?;
+            if status.tree_empty {
                 return Ok(());
             }
             let waited = Tick::now().since(begun);
+            // The next leader archives the rest.
+            if spares_archiver
+                && waited > ARCHIVER_TIME_MAX.min(deadline / 4)
+                && let Some(postmaster) = status.postmaster
+                && self.awaits_only_archiver(postmaster).await
+            {
+                spares_archiver = false;
+                let _has_exited = guard.stop(StopMode::Immediate).await;
+            }
             if waited > deadline {
                 return Err(InstanceError::DidNotStop { waited });
             }
@@ -221,6 +236,7 @@ impl Instance {
         end_leftover_upgrade(&self.config()).await?;
         // A guard with a running Postgres refuses. That must come first, because a postmaster looks like a leftover program.
         self.quit_guard().await?;
+        stable_paths::withdraw(&self.config());
         if self.config().container.is_some() {
             kill_leftover_programs(&self.config()).await?;
         }

@@ -8,6 +8,7 @@ use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_backups::Catalog;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::archive::{COMMAND, command_in, is_command};
 use pgstead_types::spec::gateway::GatewaySpec;
 use serde_json::Value;
 
@@ -90,6 +91,15 @@ pub fn for_restore(
     let mut change = asked.spec.clone().unwrap_or_default();
     // Keep logical replication workers off. The restored subscriptions would consume their publishers' changes before they are disabled.
     change.settings.retain(|name, _| !name.eq_ignore_ascii_case(WORKERS));
+    // A spec file of the source names its command too.
+    let own = command_in(&base.settings);
+    if own.is_some() && change.settings.iter().any(|(name, value)| is_command(name) && value.as_deref() == own) {
+        let why = format!(
+            "the copy would write into the archive of {}; leave {COMMAND} out, and set it after the restore if that is meant",
+            source.name
+        );
+        return Err(Rejected::Invalid { why });
+    }
     Ok(match asked.purpose {
         RestorePurpose::NewCluster | RestorePurpose::Standby => {
             change.check_size(&base).map_err(|why| Rejected::Invalid { why })?;
@@ -130,7 +140,9 @@ fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec
         !["name", "settings"].contains(&key.as_str()) && has[*key] != **value && changed.get(*key).is_none()
     };
     let keys = had.as_object().into_iter().flatten().filter(is_left_out).map(|(key, value)| format!("{key} = {value}"));
-    keys.chain(source.setting(WORKERS).map(|count| format!("settings.{WORKERS} = {count}"))).collect()
+    let is_dropped = source.archive_command().is_some() && new.archive_command().is_none();
+    let command = is_dropped.then(|| format!("settings.{COMMAND}"));
+    keys.chain(source.setting(WORKERS).map(|count| format!("settings.{WORKERS} = {count}"))).chain(command).collect()
 }
 
 #[cfg(test)]
@@ -182,6 +194,23 @@ mod tests {
         (source.gateway.shared_port, source.gateway.own_ports) = (true, false);
         let gateway = for_restore(&Record::default(), None, &source, &RestoreBody::default()).unwrap().0.gateway;
         assert_eq!((gateway.shared_port, gateway.own_ports), (false, true));
+    }
+
+    #[test]
+    fn no_copy_gets_the_archive_command_of_its_source() {
+        let source = ClusterSpec { settings: [(COMMAND.into(), "push %p".into())].into(), ..ClusterSpec::named("app") };
+        let restore = |asked: &RestoreBody| for_restore(&Record::default(), None, &source, asked);
+        for purpose in
+            [RestorePurpose::NewCluster, RestorePurpose::Standby, RestorePurpose::Drill, RestorePurpose::InPlace]
+        {
+            assert_eq!(restore(&RestoreBody { purpose, ..RestoreBody::default() }).unwrap().0.archive_command(), None);
+        }
+        let with = |command: &str| {
+            let settings = [("Archive_Command".into(), Some(command.into()))].into();
+            RestoreBody { spec: Some(SpecChange { settings, ..SpecChange::default() }), ..RestoreBody::default() }
+        };
+        assert!(matches!(restore(&with("push %p")), Err(Rejected::Invalid { .. })));
+        assert_eq!(restore(&with("other %p")).unwrap().0.archive_command(), Some("other %p"));
     }
 
     #[test]

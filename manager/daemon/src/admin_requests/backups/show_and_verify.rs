@@ -63,7 +63,17 @@ pub async fn show(
         timeline: manifest.end.timeline.0,
         start_position: manifest.start.to_string(),
         end_position: manifest.end.lsn.to_string(),
-        spec: manifest.spec.clone(),
-        newest_spec: newest_spec(record.clusters.get(&cluster), stored, &catalog).0,
+        spec: without_secrets(manifest.spec.clone()),
+        newest_spec: without_secrets(newest_spec(record.clusters.get(&cluster), stored, &catalog).0),
     })
+}
+
+/// A stored spec may be of a newer pgstead, so it stays JSON.
+fn without_secrets(mut spec: serde_json::Value) -> serde_json::Value {
+    for (name, value) in spec.get_mut("settings").and_then(serde_json::Value::as_object_mut).into_iter().flatten() {
+        if value.as_str().is_some_and(|text| pgstead_api::is_secret(name, text)) {
+            *value = pgstead_api::HIDDEN.into();
+        }
+    }
+    spec
 }

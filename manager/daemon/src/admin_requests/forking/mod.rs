@@ -14,6 +14,7 @@ use pgstead_core::{PlacementRequest, place};
 use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, RIGHTS, Record, TakesPlace};
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::archive::without_command;
 use pgstead_types::spec::gateway::GatewaySpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{ClusterId, NodeId, OperationId, SnapshotId, Tick, WallTime};
@@ -79,7 +80,7 @@ impl NodeBackend {
             Becomes::Source { .. } => (taker_spec(&held.spec, &asked.name), Some(held.secrets.clone())),
             Becomes::Rehearsal { .. } => (rehearsal_spec(&held.spec, &asked.name), None),
             Becomes::Upgraded { .. } => {
-                let settings = held.spec.settings.clone();
+                let settings = without_command(&held.spec.settings);
                 (ClusterSpec { settings, ..taker_spec(&held.spec, &asked.name) }, Some(held.secrets.clone()))
             }
         };
@@ -269,9 +270,9 @@ fn creation_of(record: &Record, cluster: ClusterId, name: &str) -> Option<Accept
     record.operations.values().find(creates).map(|held| Accepted { operation: held.id, cluster })
 }
 
-/// Returns a fork's spec: the source's spec with the given name and member count, and without scheduled snapshots or backups.
+/// Returns a fork's spec: the source's spec with the given name and member count, and without scheduled snapshots, backups or `archive_command`.
 pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> ClusterSpec {
-    let mut settings = source.settings.clone();
+    let mut settings = without_command(&source.settings);
     // A fork has no logical replication workers until an operator sets some, so that its subscriptions consume no changes.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
     let is_same_size = members == source.members;
@@ -313,7 +314,7 @@ fn rehearsal_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
 /// Returns the spec for a cluster that will replace `source`. Scheduled snapshots are off in it: the new cluster takes over the snapshot
 /// schedule of `source` at the moment of the replacement.
 pub(crate) fn taker_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
-    let mut settings = source.settings.clone();
+    let mut settings = without_command(&source.settings);
     // Keep logical replication workers off in the new cluster. Otherwise the subscriptions in its copied data would consume their
     // publishers' changes before pgstead has disabled those subscriptions.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod followers;
+pub mod own_archive;
 pub mod recreated_objects;
 pub mod refused_sessions;
 pub mod replication_slots;

@@ -89,8 +89,15 @@ impl ClusterRecord {
             None => "the default".to_string(),
         };
         let said = differences.iter().take(SETTINGS_SHOWN_MAX);
-        let said: Vec<String> =
-            said.map(|one| format!("{} = {} (was {})", one.name, value(one.after), value(one.before))).collect();
+        let said: Vec<String> = said
+            .map(|one| {
+                // A command may hold a secret.
+                let is_command = crate::spec::archive::is_command(one.name);
+                let [after, before] = [one.after, one.before]
+                    .map(|text| value(text.map(|text| if is_command { "a command" } else { text })));
+                format!("{} = {after} (was {before})", one.name)
+            })
+            .collect();
         let more = match differences.len().saturating_sub(SETTINGS_SHOWN_MAX) {
             0 => String::new(),
             more => format!(" and {more} more"),

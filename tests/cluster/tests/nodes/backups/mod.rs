@@ -6,6 +6,7 @@ mod crashes;
 mod deleted_cluster;
 mod disaster_recovery;
 mod lost_pages;
+mod own_archive;
 mod random_histories;
 mod repository_outages;
 mod repository_repair;

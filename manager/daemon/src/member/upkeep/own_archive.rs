@@ -1,0 +1,209 @@
+//! Runs a member's rounds for the user's own `archive_command`, and reports a command that fails and an archive that has a gap.
+
+use crate::member::context::NodeContext;
+use crate::member::periodic::{Periodic, Turn};
+use crate::network::calls::Call;
+use crate::network::peers::PeerAddress;
+use pgstead_replication::instance::{ArchiveGap, ArchiveProgress, ArchiveSeen, archive_bound, wal_size_in};
+use pgstead_replication::{AnyInstance, InstanceError};
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::settings::Settings;
+use pgstead_types::spec::archive::{command_in, without_command};
+use pgstead_types::{Bytes, Finding, FindingCode, MemberId, Tick, Timeline};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+pub const PROGRESS: Call<MemberId, Vec<ArchiveProgress>> = Call::new("/internal/own-archive", Duration::from_secs(2));
+/// After a failover, the command may get the segments of this time again.
+const ROUND_EVERY: Duration = Duration::from_secs(5);
+/// Postgres tries a file three times in a row, so a single failure is not worth a finding.
+const FAILS_AFTER: Duration = Duration::from_secs(8);
+const HANGS_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub struct ArchiveWatch {
+    round: Periodic<Result<ArchiveSeen, InstanceError>>,
+    /// What the last round was for: whether the member has a command, its timeline, and whether it leads.
+    begun_for: Option<(bool, Timeline, bool)>,
+    has_failed: bool,
+    seen: ArchiveSeen,
+    /// Since when files wait and no segment was archived.
+    stuck_since: Option<Tick>,
+    keeps_more: bool,
+}
+
+impl ArchiveWatch {
+    /// Completes a member's settings.
+    pub fn adjust(&mut self, record: &Record, cluster: &ClusterRecord, mut settings: Settings) -> Settings {
+        if shares_archive_with_successor(record, cluster) {
+            return without_command(&settings);
+        }
+        // A reload would delay a change of leader.
+        if cluster.is_confirmed() && cluster.switchover.is_none() {
+            self.keeps_more = self.seen.has_wal_before_slot;
+        }
+        if self.keeps_more
+            && let Some(bound) = archive_bound(&settings)
+            && wal_size_in(&settings, "wal_keep_size") < Some(bound)
+        {
+            settings.retain(|name, _| !name.eq_ignore_ascii_case("wal_keep_size"));
+            // 256 MB is pgstead's default.
+            settings.insert("wal_keep_size".to_string(), format!("{}MB", (bound.0 >> 20).max(256)));
+        }
+        settings
+    }
+
+    /// Begins a round if one is due. Without a command, a member has only one on each timeline, which removes leftovers.
+    pub fn look(&mut self, &Turn { context, instance, cluster, seen, may_start, .. }: &Turn) -> Vec<Finding> {
+        self.collect_round(cluster);
+        let (config, leads) = (instance.config(), seen.as_primary().is_some());
+        let has_command = command_in(&config.settings).is_some();
+        let of_standby = seen.as_standby().and_then(|standby| standby.position).map(|position| position.timeline);
+        if let Some(timeline) = seen.as_primary().map(|primary| primary.timeline).or(of_standby) {
+            let purpose = Some((has_command, timeline, leads));
+            let every = if has_command || self.has_failed { ROUND_EVERY } else { Duration::MAX };
+            if may_start && self.round.is_due(if purpose == self.begun_for { every } else { Duration::ZERO }) {
+                self.begun_for = purpose;
+                let (context, instance) = (context.clone(), instance.clone());
+                match has_command {
+                    true => {
+                        let others = addresses_of_others(&context.consensus.record(), cluster, seen.member);
+                        self.round.start(None, tend(context, instance, others, timeline, self.seen.progress));
+                    }
+                    false => self
+                        .round
+                        .start(None, async move { instance.forget_archive().await.map(|()| ArchiveSeen::default()) }),
+                }
+            }
+        }
+        if !leads {
+            self.stuck_since = None;
+            return Vec::new();
+        }
+        let name = &cluster.spec.name;
+        let findings = match has_command {
+            true => {
+                let stuck = self.stuck_since.map_or(Duration::ZERO, |since| Tick::now().since(since));
+                let gap = self.seen.progress.and_then(|progress| progress.gap);
+                [failing(&self.seen, stuck, archive_bound(&config.settings)), gap.map(has_gap)]
+            }
+            false => [lacks_command_of_predecessor(context, cluster).then(|| stopped(name)), None],
+        };
+        findings.into_iter().flatten().map(|finding| finding.on_cluster(cluster.id).on_member(seen.member)).collect()
+    }
+
+    fn collect_round(&mut self, cluster: &ClusterRecord) {
+        let Some(result) = self.round.take() else { return };
+        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
+        match result {
+            Ok(seen) => {
+                let since = self.stuck_since.filter(|_| seen.last_archived == self.seen.last_archived);
+                self.stuck_since = seen.next.as_ref().map(|_| since.unwrap_or_else(Tick::now));
+                self.seen = seen;
+            }
+            // One failure is normal when Postgres stops.
+            Err(error) if had_failed && cluster.spec.archive_command().is_some() => {
+                tracing::warn!(cluster = %cluster.spec.name, %error, "cannot maintain the WAL for archive_command");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// A replaced cluster goes on with its own history, until an admin gives its command to the cluster that has replaced it.
+fn shares_archive_with_successor(record: &Record, cluster: &ClusterRecord) -> bool {
+    const CHAIN_MAX: usize = 64;
+    let Some(command) = cluster.spec.archive_command() else { return false };
+    let chain = std::iter::successors(Some(cluster), |earlier| record.clusters.get(&earlier.aside?.to));
+    chain.skip(1).take(CHAIN_MAX).any(|later| later.spec.archive_command() == Some(command))
+}
+
+fn lacks_command_of_predecessor(context: &NodeContext, cluster: &ClusterRecord) -> bool {
+    let source =
+        cluster.forked.as_ref().map(|from| from.cluster).or(cluster.restored.as_ref().map(|from| from.cluster));
+    let Some(source) = source.filter(|_| cluster.takes_place.is_none() && cluster.aside.is_none()) else {
+        return false;
+    };
+    let was_archived = |source: &ClusterRecord| {
+        source.aside.is_some_and(|aside| aside.to == cluster.id) && source.spec.archive_command().is_some()
+    };
+    context.consensus.record().clusters.get(&source).is_some_and(was_archived)
+}
+
+fn addresses_of_others(record: &Record, cluster: &ClusterRecord, own: MemberId) -> Vec<(MemberId, PeerAddress)> {
+    let others = cluster.members.values().filter(|member| member.id != own);
+    others.filter_map(|member| Some((member.id, PeerAddress::from(record.nodes.get(&member.node)?)))).collect()
+}
+
+/// A member that does not answer is left out.
+async fn tend(
+    context: Arc<NodeContext>,
+    instance: Arc<AnyInstance>,
+    others: Vec<(MemberId, PeerAddress)>,
+    timeline: Timeline,
+    own: Option<ArchiveProgress>,
+) -> Result<ArchiveSeen, InstanceError> {
+    let mut asked = JoinSet::new();
+    for (member, to) in others {
+        let peers = context.peers.clone();
+        asked.spawn(async move { peers.ask(&to, PROGRESS, &member).await.unwrap_or_default() });
+    }
+    let heard: Vec<ArchiveProgress> = asked.join_all().await.into_iter().flatten().chain(own).collect();
+    instance.tend_archive(timeline, &heard).await
+}
+
+fn failing(seen: &ArchiveSeen, stuck: Duration, bound: Option<Bytes>) -> Option<Finding> {
+    let (next, waiting) = (seen.next.as_ref()?, seen.waiting);
+    let what = match seen.failure {
+        Some(status) if stuck >= FAILS_AFTER => {
+            format!("fails with exit status {status}; the server log has its output")
+        }
+        None if stuck >= HANGS_AFTER => {
+            format!("hangs: it has finished no segment for over {} s", HANGS_AFTER.as_secs())
+        }
+        _ if bound.is_some_and(|bound| waiting.0 > bound.0 / 2) => "is slower than the cluster writes".to_string(),
+        _ => return None,
+    };
+    let limit = bound.map_or_else(
+        || "Nothing limits that, because max_slot_wal_keep_size is -1".to_string(),
+        |bound| format!("Beyond {bound} (slot_wal_budget) the oldest is given up, and the archive has a gap"),
+    );
+    let text = format!("archive_command {what}. The next file is {next}, and {waiting} of WAL wait. {limit}");
+    Some(Finding::warning(FindingCode::OwnArchiveFailing, text))
+}
+
+fn has_gap(ArchiveGap { from, to, at }: ArchiveGap) -> Finding {
+    let text = format!(
+        "the archive of archive_command may lack WAL between {from} and {to}, which was given up at {at}. No earlier backup of \
+         yours can be restored past it. Take a full backup as soon as the command works"
+    );
+    Finding::error(FindingCode::OwnArchiveGap, text)
+}
+
+fn stopped(name: &str) -> Finding {
+    let text = format!(
+        "{name} has no archive_command, but the cluster that it has replaced had one. Its history is another, so prepare a new \
+         archive, run `pgstead cluster update {name} --set archive_command=... --restart now`, and take a full backup"
+    );
+    Finding::warning(FindingCode::OwnArchiveStopped, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_reported_when_it_fails_hangs_or_falls_behind() {
+        let said = |failure, stuck, waiting: u64| {
+            let next = Some("000000020000000000000003".to_string());
+            let seen = ArchiveSeen { next, failure, waiting: Bytes(waiting << 20), ..ArchiveSeen::default() };
+            failing(&seen, stuck, Some(Bytes(1 << 30))).map(|finding| finding.message).unwrap_or_default()
+        };
+        assert_eq!([said(Some(1), Duration::ZERO, 16), said(None, FAILS_AFTER, 16)], ["", ""]);
+        assert!(said(Some(127), FAILS_AFTER, 16).contains("exit status 127"));
+        assert!(said(None, HANGS_AFTER, 16).contains("hangs"));
+        assert!(said(None, Duration::ZERO, 528).contains("slower"));
+        assert!(failing(&ArchiveSeen::default(), HANGS_AFTER, None).is_none());
+    }
+}
