@@ -43,7 +43,7 @@ fn is_link(path: &Path) -> bool {
 pub fn linked(data_dir: &Path) -> io::Result<Vec<Tablespace>> {
     let of_link = |(oid, link): (u32, PathBuf)| {
         let location = data_dir.join(PG_TBLSPC).join(fs::read_link(link)?);
-        Ok(Tablespace { oid, location: location.canonicalize().unwrap_or(location) })
+        Ok(Tablespace { oid, location: fs::resolve_trusted(&location) })
     };
     entries(data_dir)?.into_iter().filter(|(_, path)| is_link(path)).map(of_link).collect()
 }

@@ -120,10 +120,6 @@ pub enum InstanceError {
     )]
     HintsNotLogged,
     #[error(
-        "it cannot be rewound, because its last primary had neither data checksums nor wal_log_hints; it is copied instead"
-    )]
-    HintsNotLogged,
-    #[error(
         "the leader no longer has its WAL from {from}, the last common point of the timelines ({segment} is gone); \
          the member must be rebuilt from a copy"
     )]

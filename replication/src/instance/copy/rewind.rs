@@ -1,4 +1,4 @@
-//! Rewinds a diverged data directory to the leader's history with `pg_rewind`. `pg_checksums` needs the same clean stop, and runs from here too. `pg_checksums` needs the same clean stop, and runs from here too.
+//! Rewinds a diverged data directory to the leader's history with `pg_rewind`. `pg_checksums` needs the same clean stop, and runs from here too.
 
 use super::checksums::set_checksums;
 use super::linked_tablespaces::LinkedTablespaces;
@@ -132,44 +132,6 @@ impl Instance {
             has_needed_wal(&self.config()).await?;
         }
         mark_complete(&self.config()).await
-    }
-
-    /// `pg_rewind` takes the leader's control file, and keeps most of this member's pages. It does not notice if only the leader has
-    /// checksums, and every page that it has kept would then count as damaged.
-    async fn match_checksums(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<(), InstanceError> {
-        let (config, control) = (self.config(), self.control_data().await?);
-        if control.has_checksums {
-            return Ok(());
-        }
-        // Checksums from now on would only hide from `pg_rewind` that the WAL misses changes.
-        if !control.logs_hints {
-            return Err(InstanceError::HintsNotLogged);
-        }
-        let (leader, doing) = (connect_to_source(&config, source).await?, "ask whether the leader has checksums");
-        let rows = tokio::time::timeout(
-            crate::slowness::stretch(STATEMENT_TIME_MAX),
-            leader.simple_query("SHOW data_checksums"),
-        )
-        .await
-        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
-        .map_err(InstanceError::sql(doing))?;
-        drop(leader);
-        match first_columns(rows).into_iter().flatten().any(|value| value == "off") {
-            true => Ok(()),
-            false => set_checksums(&config, true, progress).await,
-        }
-    }
-
-    /// Gives the pages of a stopped member checksums. Dropping the future leaves usable data.
-    pub async fn enable_checksums(&self, progress: CloneProgress<'_>) -> Result<(), InstanceError> {
-        let identity = self.present_data().await?;
-        self.must_be_down().await?;
-        kill_leftover_programs(&self.config()).await?;
-        if self.control_data().await?.has_checksums {
-            return Ok(());
-        }
-        self.shut_down_cleanly(identity.incarnation).await?;
-        set_checksums(&self.config(), true, progress).await
     }
 
     /// `pg_rewind` takes the leader's control file, and keeps most of this member's pages. It does not notice if only the leader has

@@ -53,17 +53,6 @@ impl Instance {
             .contains("Tablespace/CREATE")
     }
 
-    /// Whether the control file says that pages have checksums.
-    pub async fn has_checksums(&self) -> Result<bool, InstanceError> {
-        Ok(self.control_data().await?.has_checksums)
-    }
-
-    /// Whether the server log ends with a failed replay of `CREATE TABLESPACE`. Postgres does not translate the record's name.
-    pub fn has_failed_at_tablespace(&self) -> bool {
-        crate::run::tail_of(&crate::guard::GuardPaths::under(&self.config().run_dir).server_log)
-            .contains("Tablespace/CREATE")
-    }
-
     /// The sum of `checksum_failures` in `pg_stat_database` over all databases.
     pub async fn checksum_failures(&self) -> Result<u64, InstanceError> {
         let doing = "count the pages with wrong checksums";

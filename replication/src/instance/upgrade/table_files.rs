@@ -145,16 +145,6 @@ mod tests {
     }
 
     #[test]
-    fn a_table_in_a_tablespace_is_linked_into_the_new_versions_directory() {
-        let of = |version: &str| Listing {
-            directories: vec!["pg_tblspc/7".to_string(), format!("pg_tblspc/7/{version}")],
-            files: [(format!("pg_tblspc/7/{version}/5/20000"), FileSeen { inode: 2, bytes: 0, modified: (0, 0) })]
-                .into(),
-        };
-        assert_eq!(of("PG_17_2").take_linked(&of("PG_15_1")), Ok(["pg_tblspc/7/PG_17_2/5/20000".to_string()].into()));
-    }
-
-    #[test]
     fn a_write_or_a_new_segment_of_a_linked_table_is_found() {
         let old = listing(&[("20000", 2, 0)]);
         assert_eq!(listing(&[("20000", 2, 1)]).take_linked(&old), Err("base/5/20000".to_string()));
