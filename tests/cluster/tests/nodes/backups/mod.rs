@@ -7,12 +7,14 @@ mod deleted_cluster;
 mod disaster_recovery;
 mod lost_pages;
 mod own_archive;
+mod other_clouds;
 mod random_histories;
 mod repository_outages;
 mod repository_repair;
 mod restore_checks;
 mod restores;
 pub mod s3_server;
+mod schedules;
 mod standby_from_repository;
 mod tablespaces;
 

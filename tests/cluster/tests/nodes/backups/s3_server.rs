@@ -24,8 +24,13 @@ pub fn start_server(script: &str, arguments: &[&str]) -> anyhow::Result<(Child, 
 
 /// Makes the S3 server refuse reads that match a regular expression. The matched text is the path, a space, and the byte range or `whole`.
 pub fn refuse_reads(s3: &mut Child, pattern: &str) -> anyhow::Result<()> {
-    writeln!(s3.stdin.as_mut().context("it is piped")?, "{pattern}")?;
-    answer(s3).map(drop)
+    tell(s3, pattern)
+}
+
+/// Gives a server one line of input, and waits until it is in force.
+pub fn tell(server: &mut Child, line: &str) -> anyhow::Result<()> {
+    writeln!(server.stdin.as_mut().context("it is piped")?, "{line}")?;
+    answer(server).map(drop)
 }
 
 fn answer(s3: &mut Child) -> anyhow::Result<String> {
