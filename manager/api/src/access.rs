@@ -3,6 +3,7 @@
 use crate::backend_answers::rejected::Rejected;
 use crate::rate_limits::RateLimits;
 use crate::schema::ToSchema;
+use crate::sso::ProviderService;
 use async_trait::async_trait;
 use pgstead_types::access::tokens::{AccessChange, Role};
 use pgstead_types::projects::ProjectChange;
@@ -22,6 +23,8 @@ pub trait AccessService: Send + Sync {
     async fn change_tokens(&self, change: AccessChange) -> Result<Vec<NodeId>, Rejected>;
     /// The audit's `password_read` events of these tokens, oldest first.
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord>;
+    /// The way to the OpenID Connect provider.
+    fn provider(&self) -> &dyn ProviderService;
     /// Records a change of the projects.
     async fn change_project(&self, change: ProjectChange) -> Result<(), Rejected>;
     /// The limits for each token below the role admin. With `None`, no request is counted.

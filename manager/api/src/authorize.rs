@@ -20,6 +20,8 @@ use pgstead_types::record::Record;
 use std::time::Duration;
 use tokio::sync::watch;
 
+const LOG_IN: &str = "log in again, in a terminal with `pgstead access login`";
+
 /// A refusal. It names the token for the audit if the token is known.
 struct Denied(Problem, Option<RefusedToken>);
 
@@ -159,6 +161,9 @@ fn authenticate(record: &Record, shown: &Presented) -> Result<AccessToken, Box<D
         let name = &token.name;
         return match token.expires_at.filter(|end| *end <= WallTime::now()) {
             None => Ok(token.clone()),
+            Some(end) if token.login.is_some() => {
+                Err(ended(token, format!("the login of {name} expired {end}; {LOG_IN}")))
+            }
             Some(end) => Err(ended(
                 token,
                 format!("token {name} expired {end}; run `pgstead access rotate {name}` with another token"),
@@ -166,10 +171,13 @@ fn authenticate(record: &Record, shown: &Presented) -> Result<AccessToken, Box<D
         };
     }
     if let Some(token) = tokens.revoked.iter().find(|token| token.accepts(shown)) {
-        return Err(ended(token, format!("token {} was revoked; ask for a new one", token.name)));
+        let advice = if token.login.is_some() { LOG_IN } else { "ask for a new one" };
+        return Err(ended(token, format!("token {} was revoked; {advice}", token.name)));
     }
     let why = "the token is not this deployment's, or it was rotated; check the token in your profile. Root on any host can \
          make a new one with `pgstead access recover`";
+    // The record forgets expired logins.
+    let why = if tokens.sso.is_some() { format!("{why}. If it is an old login, {LOG_IN}") } else { why.to_string() };
     Err(Denied(Problem::new(Code::Unauthorized, why), None).into())
 }
 

@@ -59,6 +59,11 @@ impl Caller {
         record.tokens.by_id.get(&self.token).map_or_else(|| self.clone(), Self::of)
     }
 
+    /// Whether the token is a person's login by single sign-on.
+    pub(crate) fn is_login(&self, record: &Record) -> bool {
+        record.tokens.by_id.get(&self.token).is_some_and(|token| token.login.is_some())
+    }
+
     /// Whether the caller may know of this cluster's backups. Only an admin may if the cluster is gone.
     pub fn sees_backups_of(&self, cluster: ClusterId, record: &Record) -> bool {
         self.role == Role::Admin || (record.clusters.contains_key(&cluster) && self.sees(cluster))

@@ -71,6 +71,8 @@ codes! {
     Internal = "internal", INTERNAL_SERVER_ERROR, "The node failed to answer";
     /// The controller could not be reached and nothing was done.
     ControllerUnreachable = "controller_unreachable", BAD_GATEWAY, "The controller cannot be reached";
+    /// The provider of single sign-on is down, slow, or not set up rightly.
+    ProviderFailed = "provider_failed", BAD_GATEWAY, "The provider of single sign-on has failed";
     /// The Raft group has no leader and nothing was done.
     NoController = "no_controller", SERVICE_UNAVAILABLE, "The Raft group has no leader";
     /// It may or may not have been done.

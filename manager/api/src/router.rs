@@ -28,7 +28,7 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
     let needs = || from_fn_with_state(backend.clone(), cluster_needs::meet);
     let running = Changes::new(backend.clone());
     let audit = || from_fn_with_state(running.clone(), changes::run);
-    let with_token = router_of(|route| route.answerer != Answerer::Local && route.reach != Reach::JoinToken)
+    let with_token = router_of(|route| route.answerer != Answerer::Local && route.reach != Reach::NoToken)
         .layer(axum::Extension(routes::status::Surveys::default()))
         .layer(audit())
         .layer(needs())
@@ -41,8 +41,8 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
         .layer(from_fn_with_state(backend.clone(), authorize::require_token))
         .layer(from_fn_with_state(Throttle::new(backend.clone()), throttle::wait_for_turn))
         .layer(from_fn_with_state(backend.clone(), crate::compromised::refuse_denied));
-    // A new node has a join token and no access token yet.
-    let without_token = router_of(|route| route.reach == Reach::JoinToken)
+    // A new node and a person who logs in have no access token yet.
+    let without_token = router_of(|route| route.reach == Reach::NoToken)
         .layer(audit())
         .layer(forward())
         .layer(from_fn(unknown_input::refuse));

@@ -27,8 +27,8 @@ pub(crate) enum Reach {
     History,
     /// Any scope. The route leaves out everything for which `Caller::sees` is false.
     Filtered,
-    /// The request has no access token. A join token in its body stands for an admin's.
-    JoinToken,
+    /// The request has no access token. Its body has the proof: a join token, or a code of single sign-on.
+    NoToken,
 }
 
 impl Reach {

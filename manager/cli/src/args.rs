@@ -39,6 +39,7 @@ mod sessions;
 mod shared_port;
 mod since;
 mod spec_keys;
+mod sso;
 mod table_keys;
 mod time_forms;
 mod upgrade;
@@ -79,6 +80,7 @@ pub use runtime::parse_runtime;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
 pub use spec_keys::SpecKeyArgs;
+pub use sso::{EnableSsoArgs, LoginArgs, SsoCommands};
 pub use upgrade::UpgradeArgs;
 pub use webhook::WebhookCommands;
 

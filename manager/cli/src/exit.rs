@@ -89,9 +89,11 @@ impl From<ClientError> for Failure {
                 | Code::RateLimited
                 | Code::BadJoinToken => Exit::Refused,
                 Code::Malformed | Code::Invalid | Code::TooLarge | Code::NotJson => Exit::Usage,
-                Code::NoController | Code::ControllerUnreachable | Code::TooManyWaiting | Code::Stopping => {
-                    Exit::Unreachable
-                }
+                Code::NoController
+                | Code::ControllerUnreachable
+                | Code::ProviderFailed
+                | Code::TooManyWaiting
+                | Code::Stopping => Exit::Unreachable,
                 Code::NoSuchRoute | Code::MethodNotAllowed | Code::Internal | Code::OutcomeUnknown | Code::Other => {
                     Exit::Failed
                 }

@@ -22,6 +22,7 @@ mod spec_file;
 mod spellings;
 mod wait;
 
+pub use args::LoginArgs;
 pub use args::parse_runtime;
 pub use args::{AccessCommands, BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, TargetArgs};
 pub use commands::access::check_new_profile;
@@ -66,6 +67,23 @@ pub fn run_node(command: &NodeCommands, global: &GlobalArgs) -> ExitCode {
 /// Runs a command under `access` that calls the API.
 pub fn run_access(command: &AccessCommands, global: &GlobalArgs) -> ExitCode {
     enter(Asked::Access(command), None, global)
+}
+
+/// Runs `access login`, which needs no profile.
+pub fn run_login(args: &LoginArgs, global: &GlobalArgs) -> ExitCode {
+    let result = new_runtime().and_then(|runtime| {
+        let result =
+            Screen::with_real(global.output, |screen| runtime.block_on(commands::login::run(args, global, screen)));
+        runtime.shutdown_background();
+        result
+    });
+    result.map_or_else(|failure| failure.report(global.output), |()| ExitCode::SUCCESS)
+}
+
+fn new_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+        Failure::failed(format!("no event loop could be created ({error}); check the system's limits and try again"))
+    })
 }
 
 /// Runs a command under `backup` that calls the API.
@@ -134,12 +152,7 @@ fn enter(asked: Asked<'_>, avoided: Option<&str>, global: &GlobalArgs) -> ExitCo
             Some(node) => commands::lock_out::avoiding(node, global, &profile, &path)?,
             None => global.with_servers(&profile),
         })?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| {
-            Failure::failed(format!(
-                "no event loop could be created ({error}); check the system's limits and try again"
-            ))
-        })?;
+        let runtime = new_runtime()?;
         let result =
             Screen::with_real(global.output, |screen| runtime.block_on(asked.run(global, &client, &path, screen)));
         // Dropping it would wait for the lookup of a name that was given up long ago.

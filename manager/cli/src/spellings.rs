@@ -11,7 +11,8 @@ const VERBS: [&[&str]; 2] = [&["create", "add"], &["remove", "delete", "drop"]];
 const REHEARSE: &str = "rehearse_only";
 
 /// The commands that destroy or move something, and have no dry run of their own.
-const REHEARSED: &str = "address remove, balancer disable, ca retire, cluster certificate remove, cluster create, cluster delete, \
+const REHEARSED: &str = "access sso disable, access sso unmap, \
+    address remove, balancer disable, ca retire, cluster certificate remove, cluster create, cluster delete, \
     cluster demote, cluster failover, cluster follow, cluster promote, cluster sessions, database drop, dns disable, extension drop, \
     follower remove, image remove, link hand-back, link remove, member move, mesh disable, node drain, project delete, replay remove, \
     repository remove, role drop, shared-port disable, snapshot remove, token revoke, volume remove, webhook remove";

@@ -14,6 +14,7 @@ mod login;
 mod pages;
 mod session;
 mod slow_reads;
+mod sso;
 mod visit;
 mod widgets;
 
@@ -45,6 +46,7 @@ pub fn router_with_patience(api: Router, backend: Arc<dyn Backend>, patience: Du
     pages::routes()
         .merge(actions::routes())
         .merge(login::routes())
+        .merge(sso::routes())
         .merge(assets::routes())
         .route("/", get(async || Redirect::to("/ui")))
         .route("/ui/", get(async || Redirect::to("/ui")))

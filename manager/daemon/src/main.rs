@@ -26,6 +26,7 @@ mod member_state;
 mod mesh;
 mod network;
 mod node;
+mod openid;
 mod pki;
 #[cfg(test)]
 mod reference_pages;
@@ -76,7 +77,7 @@ enum Top {
     /// Run this host's daemon, and manage the deployment's nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Create, list, rotate and revoke tokens for the API, and recover access
+    /// Manage tokens and single sign-on for the API, log in, and recover access
     #[command(subcommand)]
     Access(AccessCommand),
     /// Create and manage storage pools on this host's disks
@@ -130,6 +131,9 @@ enum NodeCommand {
 enum AccessCommand {
     #[command(flatten)]
     Operator(pgstead_cli::AccessCommands),
+    /// Log in by single sign-on. You confirm a code in a browser on any machine
+    #[command(after_help = "Example:\n  pgstead access login --server db1.example.com --ca-file pgstead-ca.pem")]
+    Login(pgstead_cli::LoginArgs),
     /// Get a new admin token without any profile. Run it as root on any host whose daemon is running
     Recover(recover_access::RecoverAccessArgs),
 }
@@ -257,6 +261,7 @@ fn run_command() -> ExitCode {
         Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Access(AccessCommand::Operator(command)) => return pgstead_cli::run_access(&command, &cli.global),
+        Top::Access(AccessCommand::Login(args)) => return pgstead_cli::run_login(&args, &cli.global),
         Top::Access(AccessCommand::Recover(args)) => recover_access::run(&args, cli.global.output),
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
         Top::Backup(BackupCommand::Fetch(args)) => match backup::fetch_to_directory::run(&args, cli.global.output) {

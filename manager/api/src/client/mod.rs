@@ -41,6 +41,7 @@ mod replays;
 mod sessions;
 mod shared_port;
 mod sleep;
+mod sso;
 mod status;
 mod top;
 mod upgrades;

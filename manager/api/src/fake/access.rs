@@ -42,6 +42,7 @@ impl Fake {
             expires_at,
             parents: BTreeSet::new(),
             recovered_on: None,
+            login: None,
         };
         let change = AccessChange::Create { token, by: FOUNDING };
         self.apply(&Command::Access { at: WallTime(0), change }).expect("the name is free");
@@ -72,6 +73,9 @@ impl AccessService for Fake {
         }
         self.apply(&command)?;
         Ok(())
+    }
+    fn provider(&self) -> &dyn crate::sso::ProviderService {
+        self
     }
     fn rate_limits(&self) -> Option<RateLimits> {
         self.state().rate_limits

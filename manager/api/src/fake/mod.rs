@@ -48,6 +48,7 @@ mod placement;
 mod queries;
 mod sample;
 mod sessions;
+mod sso;
 mod state;
 mod updates;
 mod usage;

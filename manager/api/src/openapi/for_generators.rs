@@ -73,7 +73,7 @@ fn describe_tokens(paths: &mut Value) {
                         for each request.",
         "schema": { "type": "string", "pattern": format!("^[!-~]{{1,{KEY_BYTES_MAX}}}$") },
     });
-    for route in ROUTES.iter().filter(|route| route.reach != Reach::JoinToken) {
+    for route in ROUTES.iter().filter(|route| route.reach != Reach::NoToken) {
         let operation = &mut paths[route.path][route.method.to_lowercase()];
         if route.changes() {
             let mut parameters = operation["parameters"].as_array().cloned().unwrap_or_default();

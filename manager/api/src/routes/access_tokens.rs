@@ -77,6 +77,7 @@ async fn create(
         expires_at,
         parents: [caller.token].into(),
         recovered_on: None,
+        login: None,
     };
     let unconfirmed = app.access().change_tokens(AccessChange::Create { token, by: caller.token }).await?;
     Ok((StatusCode::CREATED, Json(issued(&app.record(), id, &secret, &unconfirmed)?)))
@@ -116,6 +117,8 @@ async fn rotate(
 }
 
 /// Revokes an access token, its descendants, their webhooks and their unused join tokens, and ends their open long polls.
+///
+/// A person's name ends all of the person's logins that the caller manages.
 #[route(delete, path = "/v1/access-tokens/{token}", tag = "access", operation_id = "revokeAccessToken",
     params(("token" = String, Path, description = "Name or id")), responses(
     (status = 200, body = RevokedView),
@@ -123,9 +126,17 @@ async fn rotate(
 async fn revoke(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<RevokedView>, Problem> {
     let before = app.record();
     let tokens = before.access_tokens();
-    let id = find_token(&tokens, &caller, &asked)?.id;
-    let unconfirmed = app.access().change_tokens(AccessChange::Revoke { id, by: caller.token }).await?;
-    let family = tokens.family(id);
+    let found = find_token(&tokens, &caller, &asked)?.id;
+    let mut meant = tokens.managed_by(caller.token);
+    meant.retain(|token| token.id == found || token.name == asked);
+    let mut ids = Vec::from_iter(meant.iter().map(|token| token.id));
+    // The caller's own token must last until the others are revoked.
+    ids.sort_by_key(|id| *id == caller.token);
+    let mut unconfirmed = Vec::new();
+    for &id in &ids {
+        unconfirmed = app.access().change_tokens(AccessChange::Revoke { id, by: caller.token }).await?;
+    }
+    let family = tokens.families(ids.into_iter().collect());
     let mut reads = app.access().passwords_read(&family).await;
     reads.retain(|event| event.cluster.is_some_and(|cluster| caller.sees(cluster)));
     let webhooks = before.webhooks.values().filter(|webhook| family.contains(&webhook.token));
@@ -148,8 +159,10 @@ fn find_token<'a>(tokens: &'a Tokens, caller: &Caller, asked: &str) -> Result<&'
         // An error must not repeat a secret.
         return Err(Problem::new(Code::Invalid, "that is a token's secret; expected its name or id"));
     }
+    // The logins of one person share their name, and the caller may manage only some of them.
     let id = tokens.find(asked).map(|token| token.id);
-    let managed = tokens.managed_by(caller.token).into_iter().find(|token| Some(token.id) == id);
+    let is_meant = |token: &&AccessToken| Some(token.id) == id || (token.login.is_some() && token.name == asked);
+    let managed = tokens.managed_by(caller.token).into_iter().find(is_meant);
     managed.ok_or_else(|| Problem::not_found("access token", asked))
 }
 
@@ -199,7 +212,7 @@ fn expiry(
     }
 }
 
-fn issued(
+pub(super) fn issued(
     record: &Record,
     id: AccessTokenId,
     secret: &Secret,

@@ -34,6 +34,7 @@ pub mod links;
 mod listed_roles;
 pub mod lock_outs;
 pub mod logical_imports;
+pub mod logins;
 pub mod maintenance;
 pub mod members;
 pub mod mesh;
@@ -62,6 +63,7 @@ pub mod shared_port;
 pub mod sleep;
 pub mod snapshots;
 pub mod spec_checks;
+pub mod sso;
 pub mod status;
 pub mod tokens;
 pub mod top;
@@ -87,7 +89,16 @@ pub static ROUTES: &[Route] = &[
     tokens::LIST.with(Admin, Deployment, Controller, Free, Nothing),
     tokens::CREATE.with(Admin, Deployment, Controller, Free, Recorded),
     tokens::REVOKE.with(Admin, Deployment, Controller, Free, Recorded),
-    join::JOIN.with(Admin, JoinToken, Controller, Free, Recorded),
+    join::JOIN.with(Admin, NoToken, Controller, Free, Recorded),
+    // Single sign-on.
+    sso::SHOW.with(Admin, Deployment, Controller, Free, Nothing),
+    sso::ENABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    sso::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    sso::MAP.with(Admin, Deployment, Controller, Free, Recorded),
+    sso::UNMAP.with(Admin, Deployment, Controller, Free, Recorded),
+    logins::BEGIN.with(Admin, NoToken, Controller, Free, Nothing),
+    logins::FINISH.with(Admin, NoToken, Controller, Free, Recorded),
+    logins::LOG_OUT.with(Viewer, Filtered, Controller, Free, Recorded),
     // Imports and promotions.
     imports::CHECK.with(Admin, Deployment, Controller, Free, Nothing),
     imports::BEGIN.with(Admin, Deployment, Controller, Free, Recorded),

@@ -49,6 +49,10 @@ async fn add(
     check_name("webhook name", &asked.name).map_err(Rejected::from)?;
     caller.check_admin_for(asked.private.then(|| "a private webhook".to_string()))?;
     let record = app.record();
+    if caller.is_login(&record) {
+        let why = "a webhook ends with its token, and a login lasts only hours; add the webhook with a lasting token";
+        return Err(Problem::new(Code::Conflict, why));
+    }
     let cluster = asked.cluster.as_deref().map(|name| {
         let visible = find_cluster(&record, name).ok().filter(|cluster| caller.sees(cluster.id));
         visible.map(|cluster| cluster.spec.name.clone()).ok_or_else(|| Problem::not_found("cluster", name))

@@ -108,6 +108,9 @@ pub(super) fn right_body(operation: &str) -> Value {
         "demoteCluster" => json!({ "to": "dr" }),
         "followSource" => json!({ "credentials": follower_credentials() }),
         "createStandbyCluster" => json!({ "spec": { "name": "dr" }, "credentials": follower_credentials() }),
+        "enableSso" => json!({ "issuer": "https://id.example", "client_id": "pgstead" }),
+        "mapGroup" => json!({ "role": "viewer" }),
+        "finishLogin" => json!({ "secret": "begun" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
         "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
         "putReplay" => json!({ "cluster": "app", "port": 8080, "backends": { "local": ["10.0.1.21:3000"] } }),
@@ -229,6 +232,7 @@ pub(super) fn filled(path: &str) -> String {
         .replace("{import}", "app")
         .replace("{link}", "app-eu")
         .replace("{follower}", "dr")
+        .replace("{group}", "dba")
         .replace("{replay}", "web")
         .replace("{image}", "gis")
         .replace("{upload}", &"0a".repeat(16))

@@ -63,7 +63,7 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
             let (name, method) = (operation["operationId"].as_str().unwrap(), method.to_uppercase());
             let effect = route_for(&method, path).unwrap().effect;
             let takes_key = operation["parameters"].to_string().contains("idempotency-key");
-            assert_eq!(takes_key, effect != Effect::Nothing && name != "join", "{name}");
+            assert_eq!(takes_key, effect != Effect::Nothing && !["join", "finishLogin"].contains(&name), "{name}");
             if !takes_key {
                 continue;
             }

@@ -24,6 +24,7 @@ mod repeating;
 mod requests;
 mod retries;
 mod sessions;
+mod sso;
 mod status;
 mod unknown_input;
 mod waiting;

@@ -22,7 +22,7 @@ fn operations() -> Vec<(String, String, String)> {
             all.push((method.to_uppercase(), path.clone(), operation["operationId"].as_str().unwrap().to_string()));
         }
     }
-    all.retain(|(.., name)| name != "join");
+    all.retain(|(.., name)| !["join", "beginLogin", "finishLogin"].contains(&name.as_str()));
     all
 }
 
@@ -42,7 +42,8 @@ fn of_app() -> Scope {
 fn the_facts_of_each_route_suit_its_method_and_its_path() {
     for route @ Route { method, path, role, reach, needs, .. } in ROUTES {
         let line = format!("{method} {path}");
-        let is_harmless = ["/v1/clusters/{cluster}/plan", "/v1/access-tokens/{token}/rotate"].contains(path);
+        let is_harmless =
+            ["/v1/clusters/{cluster}/plan", "/v1/access-tokens/{token}/rotate", "/v1/logout"].contains(path);
         assert!(*method == "GET" || *role > Role::Viewer || is_harmless, "a viewer may {line}");
         assert!(*method != "GET" || !route.changes(), "{line}");
         assert!(reach.names_cluster() == path.contains("{cluster}") || *reach == Reach::Deployment, "{line}");

@@ -115,7 +115,7 @@ async fn a_projects_token_reaches_no_other_project() {
     }
     let start = shop.fake.record();
     let operations = crate::openapi::description();
-    for Route { method, path, reach, .. } in ROUTES.iter().filter(|route| route.reach != Reach::JoinToken) {
+    for Route { method, path, reach, .. } in ROUTES.iter().filter(|route| route.reach != Reach::NoToken) {
         shop.fake.reset_to(&start);
         let name = operations["paths"][*path][method.to_lowercase()]["operationId"].as_str().unwrap();
         let answer = shop.ask(&format!("{method} {}", filled(path)), right_body(name)).await;

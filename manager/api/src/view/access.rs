@@ -32,6 +32,9 @@ pub struct AccessTokenView {
     pub parents: Vec<String>,
     /// The node on which root made it with `pgstead access recover`.
     pub recovered_on: Option<NodeRef>,
+    /// For a login by single sign-on, the group that gives it its role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sso_group: Option<String>,
 }
 
 impl AccessTokenView {
@@ -57,6 +60,7 @@ impl AccessTokenView {
             expired: token.has_expired(now),
             parents: parents.map(|parent| parent.name.clone()).collect(),
             recovered_on: token.recovered_on.map(|node| node_named(record, node)),
+            sso_group: token.login.as_ref().map(|login| login.group.clone()),
         }
     }
 }

@@ -56,7 +56,7 @@ pub struct LockOutView {
 pub struct ExposedView {
     /// The kind and a name, such as `password:app/reporter`.
     pub id: String,
-    /// `raft`, `unheard`, `token`, `join_token`, `joins`, `connection_strings`, `ca`, `password`, `sql_passwords`, `source_login`, `ldap_passwords`,
+    /// `raft`, `unheard`, `sso`, `token`, `join_token`, `joins`, `connection_strings`, `ca`, `password`, `sql_passwords`, `source_login`, `ldap_passwords`,
     /// `follower`, `witness_key`, `tls_key`, `webhook`, `webhook_url`, `s3_key`, `host_s3_key` or `repository_key`. Kinds may be added.
     pub kind: String,
     pub cluster: Option<String>,

@@ -48,7 +48,7 @@ pub enum AccessCommands {
     },
     /// Revoke a token, the tokens that it has made, and their join tokens and webhooks
     Revoke {
-        /// Name or id
+        /// Name or id. A person's name, such as sso:ada@example.com, ends all of that person's logins
         name: String,
         /// Do not ask before descendants or your own token are revoked
         #[arg(long)]
@@ -59,6 +59,11 @@ pub enum AccessCommands {
     },
     /// Show the role, scope and expiry of your own token
     Whoami,
+    /// Set up single sign-on by OpenID Connect, and give roles to its groups
+    #[command(subcommand)]
+    Sso(super::sso::SsoCommands),
+    /// End your login by single sign-on, and the tokens that it has made
+    Logout,
 }
 
 fn ttl(text: &str) -> Result<String, String> {

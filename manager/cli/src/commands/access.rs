@@ -67,6 +67,11 @@ pub async fn run(
             screen.show(&client.revoke_access_token(name).await?, render::revoked)
         }
         AccessCommands::Whoami => screen.show(&client.whoami().await?, render::access_token),
+        AccessCommands::Sso(command) => super::sso::run(command, client, screen).await,
+        AccessCommands::Logout => {
+            client.log_out().await?;
+            screen.show(&json!({ "logged_out": true }), |_, _| "You are logged out.".to_string())
+        }
     }
 }
 

@@ -45,7 +45,8 @@ fn expiry(view: &AccessTokenView) -> String {
 
 fn maker(view: &AccessTokenView) -> String {
     let root = view.recovered_on.as_ref().map(|node| format!("root on {}", node.name));
-    or_dash(Some(view.parents.join(", ")).filter(|names| !names.is_empty()).or(root))
+    let group = view.sso_group.as_ref().map(|group| format!("login, group {group}"));
+    or_dash(Some(view.parents.join(", ")).filter(|names| !names.is_empty()).or(root).or(group))
 }
 
 pub fn revoked(view: &RevokedView, width: u16) -> String {

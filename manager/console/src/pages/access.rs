@@ -116,6 +116,7 @@ fn token_table(tokens: &[AccessTokenView], now: WallTime) -> Markup {
                         td {
                             @match &token.recovered_on {
                                 Some(node) => { "root on " (node.name) }
+                                None if token.sso_group.is_some() => { "login, group " (token.sso_group.as_deref().unwrap_or_default()) }
                                 None if token.parents.is_empty() => (units::UNKNOWN),
                                 None => (units::names(&token.parents, token.parents.len() as u64, 2)),
                             }

@@ -67,6 +67,10 @@ impl AccessService for NodeBackend {
         self.propose(Command::Project { at: WallTime::now(), change }).await.map(drop)
     }
 
+    fn provider(&self) -> &dyn pgstead_api::sso::ProviderService {
+        &crate::openid::OpenId
+    }
+
     fn rate_limits(&self) -> Option<RateLimits> {
         Some(RateLimits::DEFAULT)
     }

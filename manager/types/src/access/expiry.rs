@@ -33,6 +33,9 @@ pub fn findings_in_projects(tokens: &Tokens, now: WallTime, exists: impl Fn(Clus
 }
 
 fn expiring(token: &AccessToken, now: WallTime) -> Option<Finding> {
+    if token.login.is_some() {
+        return None;
+    }
     let end = token.expires_at.filter(|end| now < *end && *end <= now.plus(NOTICE))?;
     let text = format!(
         "access token {0} expires {end}. If it is still needed, run `pgstead access rotate {0}` with a token that lasts longer",

@@ -6,4 +6,6 @@ pub mod expiry;
 pub mod privileged;
 pub mod project_clusters;
 pub mod retries;
+mod role;
+pub mod sso;
 pub mod tokens;

@@ -1,15 +1,16 @@
 //! Access tokens as the record holds them: a role, a scope, an expiry, and the hash of the secret.
 
 use super::project_clusters::ProjectClusters;
+use super::sso::{Login, Sso, SsoChange};
 use crate::ids::{AccessTokenId, ClusterId, NodeId, TokenId};
 use crate::secret::Secret;
 use crate::time::WallTime;
 use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
+
+pub use super::role::Role;
 
 /// The id of the token `admin`, which `pgstead init` writes. Its text has no id until it is rotated.
 pub const FOUNDING: AccessTokenId = AccessTokenId::from_u128(0);
@@ -20,42 +21,6 @@ pub const REVOKED_MAX: usize = 100;
 
 /// Lets scanners for leaked secrets recognise a token.
 const PREFIX: &str = "pgs_";
-
-/// A token's role. Each role includes the ones before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Role {
-    Viewer,
-    Operator,
-    Owner,
-    Admin,
-}
-
-impl Role {
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Owner, Self::Admin];
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Owner => "owner",
-            Self::Admin => "admin",
-        }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl FromStr for Role {
-    type Err = &'static str;
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::ALL.into_iter().find(|role| role.as_str() == text).ok_or("expected viewer, operator, owner or admin")
-    }
-}
 
 /// The clusters that a token can see and change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -128,6 +93,9 @@ pub struct AccessToken {
     /// The node on which root made this token with `pgstead access recover`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_on: Option<NodeId>,
+    /// Set if a person has got this token by single sign-on. All logins of a person have the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Login>,
 }
 
 impl AccessToken {
@@ -207,6 +175,8 @@ pub struct Tokens {
     /// The clusters of each project. `default` is listed from its first token on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, ProjectClusters>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sso: Option<Sso>,
 }
 
 impl Tokens {
@@ -299,5 +269,14 @@ pub enum AccessChange {
     },
     RevokeJoinToken {
         id: TokenId,
+    },
+    Sso {
+        sso: SsoChange,
+        by: AccessTokenId,
+    },
+    /// Adds the token of a person whom the provider has vouched for, under the settings with this `stamp`.
+    LogIn {
+        token: AccessToken,
+        stamp: String,
     },
 }

@@ -196,6 +196,8 @@ words! {
         TokenRotated = "token_rotated",
         TokenRevoked = "token_revoked",
         AccessRecovered = "access_recovered",
+        LoggedIn = "logged_in",
+        SsoChanged = "sso_changed",
         JoinTokenMade = "join_token_made",
         JoinTokenRevoked = "join_token_revoked",
         JoinTokensVoided = "join_tokens_voided",

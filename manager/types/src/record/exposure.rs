@@ -40,6 +40,7 @@ pub struct Exposed {
 pub enum ExposedKind {
     Raft,
     Unheard,
+    Sso,
     Token,
     JoinToken,
     Follower,
@@ -65,6 +66,7 @@ impl ExposedKind {
         match self {
             Self::Raft => "raft",
             Self::Unheard => "unheard",
+            Self::Sso => "sso",
             Self::Token => "token",
             Self::JoinToken => "join_token",
             Self::Follower => "follower",
@@ -129,6 +131,7 @@ impl Record {
         // The record has only the hashes of tokens, but the host has seen the tokens of all requests that it handled.
         let tokens = self.access_tokens();
         let mut values: Vec<&str> = tokens.by_id.values().map(|token| token.secret_sha256.as_str()).collect();
+        values.extend(self.tokens.sso.iter().flat_map(|sso| sso.provider.secrets()));
         values.extend(self.join_tokens.values().map(|token| token.secret_sha256.as_str()));
         for cas in self.authorities().into_iter().chain(self.clusters.values().map(|held| held.secrets.authorities())) {
             values.push(cas.oldest().key_pem.expose());
@@ -186,11 +189,20 @@ impl Record {
             tokens.by_id.values().filter(|held| !held.has_expired(now) && self.was_exposed(&held.secret_sha256))
         {
             let name = &token.name;
-            let remedy = format!(
-                "with a token from `pgstead access recover` on an honest host, run `pgstead access rotate {name}`, or \
+            let remedy = match token.login {
+                Some(_) => format!("run `pgstead access revoke {name}`; the person can then log in again"),
+                None => format!(
+                    "with a token from `pgstead access recover` on an honest host, run `pgstead access rotate {name}`, or \
                  revoke the token"
-            );
+                ),
+            };
             all.push(Exposed::new(ExposedKind::Token, name, format!("the API token {name}"), remedy));
+        }
+        if self.tokens.sso.as_ref().is_some_and(|sso| sso.provider.secrets().any(|value| self.was_exposed(value))) {
+            let what = "the settings of single sign-on, and its client secret".to_string();
+            let remedy = "check the issuer and the groups in `pgstead access sso show`; then, with a token from `pgstead access \
+                          recover`, run `pgstead access sso enable` with a new client secret";
+            all.push(Exposed::new(ExposedKind::Sso, "provider", what, remedy.into()));
         }
         let usable = self.join_tokens.values().filter(|held| held.used_by.is_none() && held.expires_at > now);
         for token in usable.filter(|held| self.was_exposed(&held.secret_sha256)) {

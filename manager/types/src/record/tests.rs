@@ -26,6 +26,7 @@ mod recovered;
 mod runtimes;
 mod sessions;
 mod sources;
+mod sso;
 mod upstreams;
 mod webhooks;
 mod witness;

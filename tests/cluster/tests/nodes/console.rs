@@ -22,6 +22,11 @@ async fn a_team_does_its_first_jobs_in_a_browser() -> anyhow::Result<()> {
     run_in_browser(&mut Bed::start(1).await?, "team.py").await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn people_log_in_at_a_real_provider_from_a_browser_and_a_terminal() -> anyhow::Result<()> {
+    run_in_browser(&mut Bed::start(3).await?, "single_sign_on.py").await
+}
+
 async fn run_in_browser(bed: &mut Bed, script: &str) -> anyhow::Result<()> {
     let checkout = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut words = vec![checkout.join("tests/browser").join(script).display().to_string()];

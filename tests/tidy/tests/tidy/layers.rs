@@ -31,6 +31,7 @@ const DAEMON: &[&[&str]] = &[
         "hooks",
         "server_logs",
         "webhooks",
+        "openid",
     ],
     &["runtimes"],
     &["images"],

@@ -40,6 +40,7 @@ pub(in crate::record) fn token(n: u128, role: Role, scope: Scope) -> AccessToken
         expires_at: Some(WallTime(90 * DAY)),
         parents: Default::default(),
         recovered_on: None,
+        login: None,
     }
 }
 

@@ -45,6 +45,10 @@ const LISTED: &[(&str, &str, Setter)] = &[
     ("WitnessRecord.key", "witness_key:w", |record, key| {
         record.witness = Some(WitnessRecord { key, ..super::witness::witness() });
     }),
+    ("Provider.client_secret", "sso:provider", |record, new| {
+        let provider = crate::access::sso::Provider { client_secret: Some(new), ..Default::default() };
+        record.tokens.sso = Some(crate::access::sso::Sso { provider, groups: Default::default() });
+    }),
     ("Webhook.secret", "webhook:pager", |record, new| webhook(record).secret = new),
     ("Webhook.url", "webhook_url:pager", |record, new| webhook(record).url = new),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),

@@ -8,6 +8,7 @@ use crate::ids::{AccessTokenId, ClusterId, NodeId, TokenId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::{Command, JoinToken, Record, Refusal};
 use crate::time::WallTime;
+use crate::trust::lock_out::Fingerprint;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const EXPIRED_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 const GONE_CLUSTERS_MAX: usize = 16;
 
 /// The kind and the text of an event.
-type Said = (EventKind, String);
+pub(super) type Said = (EventKind, String);
 
 impl Record {
     /// All access tokens. The hash of the token `admin` is in [`crate::record::Deployment`] until the first change of tokens.
@@ -36,6 +37,7 @@ impl Record {
             expires_at: None,
             parents: BTreeSet::new(),
             recovered_on: None,
+            login: None,
         };
         let mut tokens = self.tokens.clone();
         tokens.by_id.insert(FOUNDING, founding);
@@ -61,7 +63,13 @@ impl Record {
             AccessChange::Rotate { secret_sha256, by, .. } | AccessChange::AddJoinToken { secret_sha256, by, .. } => {
                 self.mark_for_issued(*by, secret_sha256)
             }
-            AccessChange::Revoke { .. } | AccessChange::Recover { .. } | AccessChange::RevokeJoinToken { .. } => None,
+            AccessChange::LogIn { token, stamp } => {
+                self.was_exposed(stamp).then(|| Fingerprint::of(&token.secret_sha256))
+            }
+            AccessChange::Revoke { .. }
+            | AccessChange::Recover { .. }
+            | AccessChange::RevokeJoinToken { .. }
+            | AccessChange::Sso { .. } => None,
         };
         // Change a copy, so that a refusal leaves the record unchanged.
         let mut tokens = self.access_tokens().into_owned();
@@ -75,6 +83,8 @@ impl Record {
             }
             AccessChange::Revoke { id, by } => self.revoke(&mut tokens, *id, *by)?,
             AccessChange::Recover { token, node } => self.recover_access(&mut tokens, at, token, *node)?,
+            AccessChange::Sso { sso, by } => self.change_sso(&mut tokens, sso, *by)?,
+            AccessChange::LogIn { token, stamp } => self.log_in(&mut tokens, at, token, stamp)?,
             AccessChange::AddJoinToken { id, secret_sha256, expires_at, by } => {
                 asker(&tokens, *by)?;
                 self.join_tokens.retain(|_, held| held.used_by.is_none() && held.expires_at > at);
@@ -114,7 +124,12 @@ impl Record {
         Ok(())
     }
 
-    fn revoke(&mut self, tokens: &mut Tokens, id: AccessTokenId, by: AccessTokenId) -> Result<Said, Refusal> {
+    pub(super) fn revoke(
+        &mut self,
+        tokens: &mut Tokens,
+        id: AccessTokenId,
+        by: AccessTokenId,
+    ) -> Result<Said, Refusal> {
         let name = managed(tokens, id, by)?.name.clone();
         let family = tokens.family(id);
         let join_tokens = self.join_tokens_of(&family);
@@ -154,6 +169,7 @@ impl Record {
             expires_at: None,
             parents: BTreeSet::new(),
             recovered_on: Some(node),
+            login: None,
         };
         tokens.by_id.insert(token.id, recovered);
         Ok((EventKind::AccessRecovered, message))
@@ -184,7 +200,7 @@ impl Record {
     }
 }
 
-fn asker(tokens: &Tokens, by: AccessTokenId) -> Result<&AccessToken, Refusal> {
+pub(super) fn asker(tokens: &Tokens, by: AccessTokenId) -> Result<&AccessToken, Refusal> {
     tokens.by_id.get(&by).ok_or_else(|| conflict("the token of this request was revoked meanwhile"))
 }
 
@@ -208,7 +224,7 @@ fn create(
     if tokens.by_id.contains_key(&token.id) || tokens.find(&token.name).is_some() {
         return Err(Refusal::Exists { what: "access token".into(), name: token.name.clone() });
     }
-    if tokens.by_id.len() >= TOKENS_MAX {
+    if tokens.by_id.values().filter(|held| held.login.is_none()).count() >= TOKENS_MAX {
         return Err(conflict(format!("the deployment has its maximum of {TOKENS_MAX} access tokens; revoke some")));
     }
     tokens.by_id.insert(token.id, AccessToken { parents: [by].into(), ..token.clone() });
@@ -227,7 +243,16 @@ fn rotate(
 ) -> Result<Said, Refusal> {
     let mut token = managed(tokens, id, by)?.clone();
     asker(tokens, by)?.check_can_issue(token.role, &token.scope, expires_at).map_err(conflict)?;
+    if token.login.is_some() {
+        return Err(conflict(format!("{} is a login, which cannot be rotated; end it, and log in again", token.name)));
+    }
     if id != by {
+        if asker(tokens, by)?.login.is_some() && !tokens.family(by).contains(&id) {
+            return Err(conflict(format!(
+                "token {} would end with your login if the login rotated it; use a token from `pgstead access recover`, or that token itself",
+                token.name
+            )));
+        }
         if tokens.family(id).contains(&by) {
             return Err(conflict(format!(
                 "the token of this request descends from token {0}, and cannot rotate it; use {0} itself",
@@ -246,6 +271,6 @@ fn rotate(
     Ok((EventKind::TokenRotated, message))
 }
 
-fn expiry(end: Option<WallTime>) -> String {
+pub(super) fn expiry(end: Option<WallTime>) -> String {
     end.map_or_else(|| "and never expires".to_string(), |end| format!("and expires {end}"))
 }

@@ -58,6 +58,7 @@ mod sleep;
 pub(super) mod soft_delete;
 mod sources;
 mod spread_exposure;
+mod sso;
 mod sync_set;
 mod token_events;
 mod trust;

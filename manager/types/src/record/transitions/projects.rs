@@ -100,6 +100,9 @@ impl Record {
         self.revoke_all(at, self.tokens_of_project(name));
         self.projects.remove(name);
         self.tokens.projects.remove(name);
+        if let Some(sso) = &mut self.tokens.sso {
+            sso.forget_project(name);
+        }
         self.tokens.link_projects();
         Ok(())
     }

@@ -11,10 +11,10 @@ impl Record {
     /// The text and the fields of each event of a change. The record must still have the tokens from before the change.
     pub(super) fn token_events(&self, change: &AccessChange, after: &Tokens, text: String) -> Vec<(String, EventData)> {
         let id = match change {
-            AccessChange::Create { token, .. } => Some(token.id),
+            AccessChange::Create { token, .. } | AccessChange::LogIn { token, .. } => Some(token.id),
             AccessChange::Recover { token, .. } => Some(token.id),
             AccessChange::Rotate { id, .. } | AccessChange::Revoke { id, .. } => Some(*id),
-            AccessChange::AddJoinToken { .. } | AccessChange::RevokeJoinToken { .. } => None,
+            AccessChange::AddJoinToken { .. } | AccessChange::RevokeJoinToken { .. } | AccessChange::Sso { .. } => None,
         };
         let before = self.access_tokens();
         let [old, new] = [&*before, after].map(|tokens| id.and_then(|id| tokens.by_id.get(&id)));
