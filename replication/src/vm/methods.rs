@@ -143,6 +143,7 @@ methods! {
     Works checkpoint_for_copy(leader: ref UpstreamSource, timeline: val Timeline) -> Done<Lsn>;
     Works is_copy_cheaper(leader: ref UpstreamSource) -> Done<bool>;
     Works rewind_from(source: ref UpstreamSource, divergence: val Divergence; progress) -> Done<DataIdentity>;
+    Works enable_checksums(; progress) -> Done;
     Works make_safety_copy(pool_free: val Bytes; progress) -> Done<SafetyCopy>;
     Works set_data_aside(abandoned: val Option<Incarnation>) now -> Done<bool>;
     Asks has_kept_data() now -> bool;
@@ -206,6 +207,7 @@ methods! {
     Lasts changed_collations(scan: val CollationScan) -> Done<Vec<String>>;
     Lasts dependencies() -> Done<Dependencies>;
     Asks recovery_progress() -> Option<RecoveryProgress>;
+    Asks has_checksums() -> Done<bool>;
     Asks checksum_failures() -> Done<u64>;
     Lasts hot_blocks(known: val Option<u64>) -> Done<HotBlocks>;
     Lasts load_blocks(ranges: ref [BlockRange]) -> Done<Bytes>;

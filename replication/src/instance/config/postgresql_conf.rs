@@ -58,7 +58,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     // Keep the `wal_level` of the last start. A Postgres started without `logical` must not reload settings that depend on that level.
     set("wal_level", if applied.logical { "logical" } else { "replica" });
     let keeps_slots = applied.keeps_logical_slots(config.major);
-    // `pg_rewind` needs this or data checksums, which every cluster that pgstead creates also has.
+    // `pg_rewind` and incremental backups need this for adopted data without checksums. It also protects the standbys that have them.
     set("wal_log_hints", "on");
     set("max_wal_senders", &applied.floors.get("max_wal_senders").unwrap_or(&MAX_WAL_SENDERS).to_string());
     set("max_replication_slots", &MAX_SLOTS.to_string());
@@ -139,6 +139,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     }
     // Turn off the settings that would delay or reject every login, because a session cannot override them in its startup packet.
     set("pre_auth_delay", "0");
+    set(crate::tablespaces::ALLOW_IN_PLACE, "on");
     // pgstead needs process titles to distinguish logins in progress from background workers.
     set("update_process_title", "on");
     if config.major >= 18 {

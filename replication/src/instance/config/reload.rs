@@ -13,6 +13,7 @@ use crate::instance::handle::applied_config::{Applied, DynamicConfig, SettingsAn
 use crate::instance::handle::client_rules_state::ClientRulesState;
 use crate::instance::{Instance, InstanceError};
 use crate::slowness::stretch;
+use crate::tablespaces;
 use pgstead_types::Tick;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -22,16 +23,16 @@ use std::time::Duration;
 /// How long a reload may take to reach new backends. It normally takes a few milliseconds; a postmaster that needs this long is unhealthy.
 const EFFECT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A replayed `CREATE TABLESPACE` would link to the source's own directory, and this Postgres would then write into the source's tables.
-/// Without the right to create that link, replay stops at the record.
-fn guard_tablespaces(config: &crate::InstanceConfig) -> std::io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-    let Ok(links) = pgstead_nofollow::open_dir(config.data_dir.join("pg_tblspc")) else { return Ok(()) };
-    let mut permissions = links.metadata()?.permissions();
-    let mode = permissions.mode();
-    let wanted = if config.follows { mode & !0o222 } else { mode | 0o200 };
-    permissions.set_mode(wanted);
-    if wanted == mode { Ok(()) } else { links.set_permissions(permissions) }
+/// No member replays a source's `CREATE TABLESPACE`. The rest of the source's WAL is replayed during the promotion, so the guard stays until
+/// the member leads, or follows a leader.
+fn guard_tablespaces(config: &crate::InstanceConfig, applied: &Applied) -> std::io::Result<()> {
+    let upstream = applied.wanted.upstream.as_ref();
+    let has_leader = applied.leads || upstream.is_some_and(|follow| follow.source.is_none() && !follow.from_head);
+    match (config.follows, has_leader) {
+        (true, _) => tablespaces::forbid_changes(&config.data_dir),
+        (false, true) => tablespaces::allow_changes(&config.data_dir),
+        (false, false) => Ok(()),
+    }
 }
 
 impl Instance {
@@ -45,7 +46,7 @@ impl Instance {
             let write = |name: &str, bytes: &[u8]| {
                 atomic_files::ensure(&config.run_file(name), bytes, owner, Survives::Processes)
             };
-            guard_tablespaces(&config)?;
+            guard_tablespaces(&config, &applied)?;
             config.ensure_tls_directory()?;
             write("tls/ca.crt", config.tls.ca_pem.as_bytes())?;
             if let Some(roots) = &config.tls.client_roots_pem {
