@@ -70,6 +70,45 @@ async fn rewind_and_follow_in(
     assert_eq!(old.until_position().await.timeline, Timeline(epoch as u32 + 1));
 }
 
+/// Makes stopped data look as if it never had checksums: in the control file, and in the pages of `file`.
+fn remove_checksums(data_dir: &std::path::Path, file: &str) {
+    let mut control = std::fs::read(data_dir.join("global/pg_control")).unwrap();
+    let at = (256..512).find(|at| crc32c::crc32c(&control[..*at]).to_le_bytes() == control[*at..*at + 4]).unwrap();
+    control[252] = 0;
+    let sum = crc32c::crc32c(&control[..at]).to_le_bytes();
+    control[at..at + 4].copy_from_slice(&sum);
+    std::fs::write(data_dir.join("global/pg_control"), control).unwrap();
+    let mut pages = std::fs::read(data_dir.join(file)).unwrap();
+    pages.chunks_mut(8192).for_each(|page| page[8..10].fill(0));
+    std::fs::write(data_dir.join(file), pages).unwrap();
+}
+
+#[tokio::test]
+async fn data_without_checksums_and_with_a_folded_tablespace_is_rewound_from_a_leader_that_has_them() {
+    let cluster = Cluster::new();
+    let new = cluster.member(2).await;
+    let old = cluster.leader(1, &[&new], 1).await;
+    old.admin().await.batch_execute("CREATE TABLESPACE fast LOCATION ''").await.unwrap();
+    old.admin().await.batch_execute("GRANT CREATE ON TABLESPACE fast TO PUBLIC").await.unwrap();
+    cluster.join(&old, &new, 1).await;
+    let app = old.app().await.unwrap();
+    app.batch_execute("CREATE TABLE rows TABLESPACE fast AS SELECT 1 AS id").await.unwrap();
+    new.instance.cut_upstream().await.unwrap();
+    app.batch_execute("SET synchronous_commit = local; INSERT INTO rows VALUES (100)").await.unwrap();
+    old.stop().await;
+    // No WAL names the pages of `template1`, so the rewind keeps them.
+    remove_checksums(&old.instance.config().data_dir, "base/1/1259");
+    assert!(!old.instance.has_checksums().await.unwrap());
+
+    let divergence = take_over(&old, &new).await;
+    rewind_and_follow(&cluster, &old, &new, divergence).await;
+    let kept = old.login_locally("template1").await;
+    assert_eq!(value(&kept, "SELECT current_setting('data_checksums') FROM pg_class LIMIT 1").await, "on");
+    let is_folded =
+        "SELECT (pg_tablespace_location(oid) = 'pg_tblspc/' || oid)::text FROM pg_tablespace WHERE spcname = 'fast'";
+    assert_eq!(value(&kept, is_folded).await, "true");
+}
+
 #[tokio::test]
 async fn a_fenced_leader_that_diverged_is_rewound_right_after_the_promotion() {
     let cluster = Cluster::new();

@@ -9,6 +9,7 @@ mod backups;
 mod bad_input;
 mod by_hand;
 mod cascading_standbys;
+mod checksums;
 mod cli;
 mod client_drivers;
 mod console;

@@ -3,6 +3,7 @@
 mod faults;
 mod patroni;
 mod steps;
+mod tablespaces;
 mod upkeep;
 
 use crate::support::{SOON, session};
@@ -103,7 +104,17 @@ async fn a_copy_on_its_sources_host_replays_no_new_tablespace() -> anyhow::Resul
         let log = run(&bed, "logs app").await.map_err(|error| error.to_string())?;
         if log.contains("could not create symbolic link") { Ok(()) } else { Err(log) }
     };
-    bed.wait_for("replay stops at the tablespace", SOON, has_stopped).await
+    bed.wait_for("replay stops at the tablespace", SOON, has_stopped).await?;
+    ensure!(bed.finding("app", "tablespace_not_replayed").await?.contains("import it again"));
+    refused(&bed, "cluster promote app", &["not promoted"]).await?;
+
+    run(&bed, "cluster delete app --now --yes").await?;
+    source_says(&bed, &source, TRACES, "").await?;
+    source.sql("app", "CREATE TABLE far TABLESPACE fast AS SELECT 1 AS id").await?;
+    import(&bed, &source, &source.uri("app"), "--members 1").await?;
+    let is_folded = "SELECT FROM far, pg_tablespace WHERE pg_tablespace_location(oid) = 'pg_tblspc/' || oid";
+    bed.superuser_on("app", 1, "app").await?.query_one(is_folded, &[]).await?;
+    Ok(())
 }
 
 #[tokio::test]
@@ -122,23 +133,21 @@ async fn a_refused_or_deleted_import_leaves_nothing_on_its_source() -> anyhow::R
     };
     hba("all")?;
     let admin = source.session("app").await?;
-    admin.batch_execute("SELECT pg_reload_conf(); SET allow_in_place_tablespaces = on").await?;
-    admin.batch_execute("CREATE TABLESPACE fast LOCATION ''").await?;
+    admin.batch_execute("SELECT pg_reload_conf(); CREATE ROLE boss LOGIN SUPERUSER").await?;
     let obstacles = "CREATE EXTENSION hstore; UPDATE pg_extension SET extname = 'exotic' WHERE extname = 'hstore'; \
         CREATE COLLATION aged (provider = icu, locale = 'de', version = '1.0'); \
         CREATE TABLE names (old text COLLATE aged, new text COLLATE \"sv-x-icu\"); CREATE ROLE clerk LOGIN CREATEROLE PASSWORD 'x'";
     admin.batch_execute(obstacles).await?;
-    let mut named =
-        vec!["tablespaces: fast", "extension exotic", "need 1.0", "no pg_hba.conf entry", "--allow-superuser admin"];
-    named.extend(source.sql("app", "SHOW server_version_num").await?.starts_with("15").then_some("admin, clerk"));
+    let mut named = vec!["extension exotic", "need 1.0", "no pg_hba.conf entry", "--allow-superuser admin"];
+    named.extend(source.sql("app", "SHOW server_version_num").await?.starts_with("15").then_some("admin, boss, clerk"));
     refused(&bed, &format!("{} --dry-run", command(&uri)?), &named).await?;
     hba("all,replication")?;
     admin
         .batch_execute("DROP EXTENSION exotic; DROP COLLATION aged CASCADE; DROP ROLE clerk; SELECT pg_reload_conf()")
         .await?;
-    refused(&bed, &command(&uri)?, &["nothing was imported", "tablespaces: fast"]).await?;
+    refused(&bed, &command(&uri)?, &["nothing was imported", "admin, boss"]).await?;
     assert_eq!(source.sql("app", TRACES).await?, "");
-    admin.batch_execute("DROP TABLESPACE fast").await?;
+    admin.batch_execute("DROP ROLE boss").await?;
 
     import(&bed, &source, &uri, "--members 1").await?;
     ensure!(source.sql("app", TRACES).await?.contains("pgstead_app_"));
