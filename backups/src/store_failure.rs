@@ -60,7 +60,7 @@ impl Answer {
                 "check that the key or token is right and has not expired, and check the clock of this host"
             }
             "AuthorizationPermissionMismatch" => "check the permissions of the SAS token, or the identity's role",
-            "AuthorizationFailure" => "check the key, and that the account's firewall admits this host",
+            "AuthorizationFailure" => "check that the key has not expired, and that the account admits this host",
             "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold" | "RetentionPolicyNotMet" => {
                 "the store's lock forbids this; use a key that cannot delete, with --append-only"
             }
