@@ -36,7 +36,7 @@ async fn restores(bed: &Bed, member: &str, checksums: &str) -> anyhow::Result<()
 
 async fn restart_after_abort(bed: &mut Testbed, node: usize, env: &[(String, String)]) -> anyhow::Result<()> {
     let aborted = async || if bed.daemon_runs(node) { Err("its daemon runs".to_string()) } else { Ok(()) };
-    pgstead_cluster_tests::until(SOON, aborted).await.map_err(|why| anyhow::anyhow!("node {node}: {why}"))?;
+    pgstead_cluster_tests::until(SOON, aborted).await.map_err(|(_, why)| anyhow::anyhow!("node {node}: {why}"))?;
     bed.start_daemon_with(node, env)
 }
 

@@ -86,7 +86,7 @@ async fn fold_and_use(older: Pinned, newer: Pinned, major: u16) -> anyhow::Resul
     run(&bed, "backup drill app").await?;
 
     // The upgrade must not give this standby the head's control file, which says that pages have checksums.
-    if older.bin()? == Pinned::V15.bin()? {
+    if older == Pinned::V15 {
         remove_checksums(&bed, standby).await?;
     }
     grow_to(&bed, 5000).await?;
