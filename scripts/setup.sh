@@ -14,6 +14,7 @@
 #   package    the tools that build the Debian package and the RPM
 #   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
+#   azurite    Microsoft's emulator of Azure Blob Storage, from npm into target/
 #   pinned     Postgres 15 and 17 in exact minor versions, from conda-forge into target/; it needs micromamba
 #   pinned-18  the same for Postgres 18
 #   images     all OCI images for the tests in target/, also those of Postgres 17 and of two minor versions
@@ -48,6 +49,7 @@ pinned=()   # Versions of Postgres, under target/.
 deny=no
 linters=no
 seaweedfs=no
+azurite=no
 patroni=no
 ansible=no
 newer=no # Postgres, unpacked under target/.
@@ -198,14 +200,18 @@ for part in "${parts[@]}"; do
     case "$part" in
     build | postgres | test | vm | verify | faults | package | docker | patroni | ansible | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
+    azurite)
+        cmp -s tests/cluster/azurite.json target/azurite/installed.json || azurite=yes
+        has npm || packages+=(npm)
+        ;;
     pinned) check_pinned 15.17 15.18 17.10 ;;
     pinned-18) check_pinned 18.6 ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, azurite, pinned, pinned-18 or pgbackrest" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images" = nononononononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite" = nonononononononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -215,6 +221,7 @@ fi
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
 [ "$axe" = no ] || say "will install the npm package of tests/browser/package.json into target/browser"
 [ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
+[ "$azurite" = no ] || say "will install the npm package of tests/cluster/azurite.json into target/azurite"
 [ "$seaweedfs" = no ] || say "will install SeaweedFS from conda-forge into target/seaweedfs"
 [ "$patroni" = no ] || say "will install the Python packages of tests/cluster/patroni.txt into target/patroni"
 [ "$ansible" = no ] || say "will install the Python packages of scripts/ansible.txt into target/ansible"
@@ -328,6 +335,14 @@ install_linters() {
     cp scripts/linters.txt target/linters/
 }
 
+install_azurite() {
+    mkdir -p target/azurite
+    cp tests/cluster/azurite.json target/azurite/package.json
+    npm install --prefix target/azurite --silent --no-audit --no-fund --no-package-lock --ignore-scripts ||
+        fail "npm could not install tests/cluster/azurite.json; see above"
+    cp tests/cluster/azurite.json target/azurite/installed.json
+}
+
 install_seaweedfs() {
     has micromamba || fail "SeaweedFS comes from conda-forge; install micromamba, or put the program weed into the PATH"
     micromamba create --quiet --yes --prefix "$PWD/target/seaweedfs" --channel conda-forge seaweedfs ||
@@ -354,6 +369,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$patroni" = no ] || install_patroni
 [ "$ansible" = no ] || install_ansible
 [ "$axe" = no ] || install_axe
+[ "$azurite" = no ] || install_azurite
 [ "$seaweedfs" = no ] || install_seaweedfs
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh
