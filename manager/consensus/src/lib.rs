@@ -2,9 +2,11 @@
 //!
 //! `node` is the public interface. `store` keeps the Raft log and the record. `recovery` handles the loss of most voters, and `network`
 //! turns Raft's calls into messages for a `Transport`. `worker` lets a node run outside the Raft group, on an excerpt of the record.
+//! `witness` is a voter that gets only `sealed` entries, and `hand_on` fetches them back.
 //! Everything is generic over openraft's `AsyncRuntime`, so the daemon (tokio and files) and the simulation (virtual time and memory) run
 //! the same code.
 
+mod hand_on;
 mod leadership;
 mod membership;
 mod network;
@@ -13,10 +15,12 @@ mod pre_votes;
 mod published;
 mod recovery;
 mod running_raft;
+mod sealed;
 mod snapshot_chunks;
 mod store;
 mod timing;
 mod type_config;
+mod witness;
 mod worker;
 
 pub use leadership::{Ended, Leadership, Watched};
@@ -27,6 +31,7 @@ pub use openraft::AsyncRuntime;
 pub use openraft::impls::TokioRuntime;
 pub use recovery::{RecoveryError, StoreSeen, check_lost, inspect, recover_quorum, start_anew};
 pub use running_raft::{LogPolicy, OpenError, OpenOptions};
+pub use sealed::{HandedOn, Sealed, WitnessCall};
 pub use snapshot_chunks::SnapshotChunk;
 pub use store::envelope::{
     Ballot, Envelope, LogPosition, SnapshotEnvelope, StoredEntry, StoredMembership, StoredSnapshot,
@@ -34,3 +39,4 @@ pub use store::envelope::{
 pub use store::{Flush, StoreAt, StoreError};
 pub use timing::Timing;
 pub use type_config::RaftAddress;
+pub use witness::Witness;

@@ -146,6 +146,9 @@ impl<R: AsyncRuntime> Consensus<R> {
         if !self.membership().voters.contains(&to) {
             return Err(refused(format!("node {to} is not a voter")));
         }
+        if self.record().is_witness(to) {
+            return Err(refused(format!("node {to} is a witness, and never leads")));
+        }
         // During a transfer the leader accepts no proposals, so first check that the target is able to take over.
         if !self.wait_for_peers(&[to], 1, 0, self.inner.timing.election_max).await {
             return Err(refused(format!("node {to} does not answer, or has not caught up with the log")));

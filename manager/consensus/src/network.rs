@@ -4,6 +4,7 @@
 //! reassigned.
 
 use crate::pre_votes::PreVotes;
+use crate::sealed::{HandedOn, Seal, WitnessCall};
 use crate::snapshot_chunks::{self, SnapshotChunk};
 use crate::store::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
 use crate::store::{AddressBook, Flush, snapshot_bytes};
@@ -73,6 +74,8 @@ pub enum RaftCall {
         to: NodeId,
         last: Option<LogPosition>,
     },
+    /// The only kind of call that a transport may carry to a witness.
+    Witness(WitnessCall),
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -92,6 +95,7 @@ pub enum RaftReply {
     TransferLeader {
         refused: Option<String>,
     },
+    HandedOn(HandedOn),
     /// The node does not take part: it has stopped, or the message was not for it.
     Refused {
         why: String,
@@ -130,6 +134,22 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>>;
 }
 
+/// Gives the seal for a peer that is the witness.
+pub(crate) type SealFor = Arc<dyn Fn(NodeId) -> Option<Seal> + Send + Sync>;
+
+/// The same call for a witness. `None` if it has no such form.
+fn for_witness(seal: &Seal, call: RaftCall) -> Option<RaftCall> {
+    Some(RaftCall::Witness(match call {
+        RaftCall::Append { ballot, previous, entries, .. } => {
+            WitnessCall::Append { ballot, previous, entries: seal.entries(previous, &entries) }
+        }
+        RaftCall::Vote { ballot, last, leadership_transfer } => WitnessCall::Vote { ballot, last, leadership_transfer },
+        RaftCall::PreVote { ballot, last, .. } => WitnessCall::PreVote { ballot, last },
+        RaftCall::Witness(sealed) => sealed,
+        RaftCall::Snapshot { .. } | RaftCall::SnapshotChunk { .. } | RaftCall::TransferLeader { .. } => return None,
+    }))
+}
+
 /// Makes a connection per peer and purpose; they share the transport, which may share its streams.
 pub(crate) struct NetworkFactory {
     pub deployment: DeploymentId,
@@ -140,6 +160,7 @@ pub(crate) struct NetworkFactory {
     pub timing: Timing,
     pub flush: Flush,
     pub pre_votes: PreVotes,
+    pub seal_for: SealFor,
 }
 
 pub(crate) struct Connection {
@@ -152,6 +173,7 @@ pub(crate) struct Connection {
     timing: Timing,
     flush: Flush,
     pre_votes: PreVotes,
+    seal_for: SealFor,
 }
 
 impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
@@ -171,6 +193,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
             timing: self.timing,
             flush: self.flush,
             pre_votes: self.pre_votes.clone(),
+            seal_for: self.seal_for.clone(),
         }
     }
 }
@@ -190,6 +213,13 @@ impl Connection {
         let Some(address) = self.addresses.get(self.to) else {
             return Err(Unreachable::from_string(format!("no address of node {} is known", self.to)).into());
         };
+        let call = match (self.seal_for)(self.to) {
+            Some(seal) => for_witness(&seal, call),
+            None => Some(call),
+        };
+        let Some(call) = call else {
+            return Err(Unreachable::from_string(format!("node {} is a witness", self.to)).into());
+        };
         let rpc = RaftRpc { deployment: self.deployment, recovery: self.recovery, from: self.node, to: self.to, call };
         // The transport gets the timeout too. This outer timeout holds even if the transport ignores it.
         match R::timeout(limit, self.transport.call(self.to, &address, rpc, limit)).await {
@@ -207,13 +237,23 @@ impl Connection {
         limit: Duration,
     ) -> Result<RaftReply, RPCError<TypeConfig<R>>> {
         let (action, stored) = (RPCTypes::InstallSnapshot, StoredSnapshot::from(&snapshot));
-        if !snapshot_bytes::is_large(&snapshot.snapshot) {
+        let seal = (self.seal_for)(self.to);
+        if seal.is_none() && !snapshot_bytes::is_large(&snapshot.snapshot) {
             return self.call::<R>(action, RaftCall::Snapshot { ballot, snapshot: stored }, limit).await;
         }
         // Raft retries several times a second for a node that is down. A heartbeat finds that out before the record is encoded.
         let heartbeat = RaftCall::Append { ballot, previous: None, entries: Vec::new(), committed: None };
         if let RaftReply::Append(AppendReply::HigherVote(ballot)) = self.call::<R>(action, heartbeat, limit).await? {
             return Ok(RaftReply::Snapshot { ballot });
+        }
+        if let Some(seal) = seal {
+            let snapshot = match self.flush.compute::<R, _>(move || seal.snapshot(&stored)).await {
+                Ok(snapshot) => snapshot,
+                Err(error) => return Err(NetworkError::from_string(error.to_string()).into()),
+            };
+            return self
+                .call::<R>(action, RaftCall::Witness(WitnessCall::Snapshot { ballot, snapshot }), 10 * limit)
+                .await;
         }
         let last = stored.last;
         let bytes = match self.flush.compute::<R, _>(move || snapshot_bytes::encode(&stored)).await {
@@ -317,6 +357,10 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         rpc: TransferLeaderRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
+        // A witness needs no notice: the successor's request for its vote says that the leader has stepped down.
+        if (self.seal_for)(self.to).is_some() {
+            return Ok(Ok(()));
+        }
         let call = RaftCall::TransferLeader {
             from_leader: (*rpc.from_leader()).into(),
             to: *rpc.to_node_id(),

@@ -294,6 +294,7 @@ impl<R: AsyncRuntime> Consensus<R> {
                 let refused = raft.handle_transfer_leader(request).await?.err();
                 RaftReply::TransferLeader { refused: refused.map(|error| error.to_string()) }
             }
+            RaftCall::Witness(_) => RaftReply::Refused { why: "this node is no witness".into() },
         })
     }
 

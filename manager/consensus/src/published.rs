@@ -80,7 +80,11 @@ impl<R: AsyncRuntime> Published<R> {
 
     pub fn on_raft_leadership(&self, now: Leadership) {
         self.with(|state| {
-            state.of_raft = now;
+            // A term in the witness's name only hands its log on. Nobody decides anything in it.
+            let may_lead =
+                |leader: &NodeId| state.of_raft.leader == Some(*leader) || !self.record.get().is_witness(*leader);
+            let leader = now.leader.filter(may_lead);
+            state.of_raft = Leadership { leader, ..now };
             state.send_leadership(self.node);
         });
     }

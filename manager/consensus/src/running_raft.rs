@@ -4,6 +4,7 @@ use crate::leadership::Leadership;
 use crate::network::{NetworkFactory, Transport};
 use crate::pre_votes::PreVotes;
 use crate::published::Published;
+use crate::sealed::Seal;
 use crate::store::envelope::LogPosition;
 use crate::store::state_machine::StateMachine;
 use crate::store::writer::Writer;
@@ -74,7 +75,7 @@ impl<R: AsyncRuntime> RunningRaft<R> {
         // Old entries may name this node as a voter, even as the only one.
         config.enable_elect = erased.is_none();
         state_machine.published = Some(published.clone());
-        let pre_votes = PreVotes::default();
+        let (pre_votes, record) = (PreVotes::default(), published.record.clone());
         let network = NetworkFactory {
             deployment,
             recovery,
@@ -84,6 +85,7 @@ impl<R: AsyncRuntime> RunningRaft<R> {
             timing,
             flush,
             pre_votes: pre_votes.clone(),
+            seal_for: Arc::new(move |peer: NodeId| Seal::of(&record.get(), peer)),
         };
         let raft = Raft::new(node, Arc::new(config), network, log, state_machine).await.map_err(|fatal| {
             let why = writer.failure().map_or_else(|| fatal.to_string(), |failure| chain(&failure));

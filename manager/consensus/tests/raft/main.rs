@@ -4,3 +4,4 @@
 mod simulation;
 mod support;
 mod three_nodes;
+mod witness;
