@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use pgstead_types::record::SourceChange;
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::{ClusterId, OperationId, Position};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -15,6 +15,10 @@ pub trait ImportService: Send + Sync {
     /// Changes nothing, here or on the source.
     async fn check_import(&self, asked: &ImportBody) -> Result<ImportView, Rejected>;
     async fn import(&self, asked: &ImportBody) -> Result<ImportView, Rejected>;
+    /// Changes nothing, here or on the source.
+    async fn check_adoption(&self, asked: &AdoptionBody) -> Result<ImportView, Rejected>;
+    async fn adopt(&self, asked: &AdoptionBody) -> Result<(), Rejected>;
+    async fn give_back(&self, cluster: ClusterId) -> Result<GivenBackView, Rejected>;
     /// Returns the operation, and warnings for the operator.
     async fn promote(&self, cluster: ClusterId, asked: PromoteBody) -> Result<(OperationId, Vec<String>), Rejected>;
     async fn change_source(&self, cluster: ClusterId, change: SourceChange) -> Result<(), Rejected>;
@@ -34,6 +38,44 @@ pub struct ImportBody {
     /// The source's superusers that may log in to the new cluster.
     #[serde(default)]
     pub allow_superusers: BTreeSet<String>,
+}
+
+/// One server of a foreign cluster, whose data directory is to become a member's.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AdoptionBody {
+    /// The cluster's spec. It gets one member for each request, and later requests add only `hosts` and `sync_replicas`.
+    #[schema(value_type = crate::schema::SpecSchema)]
+    pub spec: ClusterSpec,
+    /// A superuser's login, as for an import.
+    #[schema(value_type = Object)]
+    pub source: ServerAddress,
+    /// The source's superusers that may log in to the new cluster.
+    #[serde(default)]
+    pub allow_superusers: BTreeSet<String>,
+    /// The name of the node on the server's host.
+    pub node: String,
+    /// The server is the primary, so a check also lists the obstacles to the promotion.
+    #[serde(default)]
+    pub moves_writes: bool,
+}
+
+impl AdoptionBody {
+    pub fn as_import(&self) -> ImportBody {
+        ImportBody {
+            spec: self.spec.clone(),
+            source: self.source.clone(),
+            allow_superusers: self.allow_superusers.clone(),
+        }
+    }
+}
+
+/// A cluster that has stopped for its former servers.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct GivenBackView {
+    /// The `timeline` and `lsn` of its last checkpoint. `null` if it has never taken writes.
+    #[schema(value_type = Option<Object>)]
+    pub sealed_at: Option<Position>,
 }
 
 /// The plan of an import.
@@ -69,4 +111,8 @@ pub struct PromoteBody {
     /// Promotes without proof that the source has stopped and that all its commits have arrived.
     #[serde(default)]
     pub accept_data_loss: bool,
+    /// For an adoption: the `timeline` and `lsn` of the shutdown checkpoint of a source that has stopped, and can never start again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub source_stopped_at: Option<Position>,
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod address;
+mod adopt;
 mod apply;
 mod autoscale;
 mod backups;
@@ -48,6 +49,7 @@ mod webhook;
 pub use self::console::ConsoleArgs;
 pub use access::AccessCommands;
 pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
+pub use adopt::AdoptArgs;
 pub use apply::{ApplyArgs, ExportArgs};
 pub use autoscale::AutoscaleCommands;
 pub use backups::{ArchiveArgs, BackupCommands, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs, TargetArgs};

@@ -4,6 +4,7 @@
 //! has the exit codes.
 
 mod address_file;
+pub mod adoption;
 mod args;
 mod commands;
 mod connection;

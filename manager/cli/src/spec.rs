@@ -10,7 +10,10 @@ use std::path::Path;
 
 /// Builds a spec from the arguments and the spec file. The file name `-` reads from `input`.
 pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, Failure> {
-    let mut spec = from_file(&args.name, args.file.as_deref(), input)?;
+    with_options(from_file(&args.name, args.file.as_deref(), input)?, args)
+}
+
+pub fn with_options(mut spec: ClusterSpec, args: &CreateArgs) -> Result<ClusterSpec, Failure> {
     spec.database = args.database.clone().unwrap_or(spec.database);
     spec.owner = args.owner.clone().unwrap_or(spec.owner);
     spec.postgres = args.postgres.or(spec.postgres);

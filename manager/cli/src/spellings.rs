@@ -22,6 +22,7 @@ const USUAL_OPTIONS: &[(&str, &str)] = &[
     ("backup drill", "sql repository at backup"),
     ("backup expire", "url backups recovery-window credentials-file recovery-key-file dry-run"),
     ("backup fetch", "into url at credentials-file recovery-key-file"),
+    ("cluster adopt", "from-file patroni data-dir stop-source undo dry-run"),
     ("cluster create", "members memory postgres durability repository set file dry-run"),
     ("cluster import", "from-file logical members memory finish dry-run"),
     ("cluster restore", "latest at named repository members dry-run"),

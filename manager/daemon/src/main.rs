@@ -258,7 +258,12 @@ fn run_command() -> ExitCode {
         // The guard and the gateway are small processes that do not need the daemon's async runtime.
         Top::Guard(args) => return guard(args),
         Top::Gateway(args) => return gateway(args),
-        Top::Operator(command) => return pgstead_cli::run(&command, &cli.global),
+        Top::Operator(command) => {
+            return match pgstead_cli::adoption::AdoptArgs::of(&command) {
+                Some(args) => local_commands::adopt::run(args, &cli.global),
+                None => pgstead_cli::run(&command, &cli.global),
+            };
+        }
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Access(AccessCommand::Operator(command)) => return pgstead_cli::run_access(&command, &cli.global),
         Top::Access(AccessCommand::Login(args)) => return pgstead_cli::run_login(&args, &cli.global),

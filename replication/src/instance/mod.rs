@@ -46,6 +46,7 @@ pub use copy::snapshot_wal_check::WalNeeded;
 pub use disk::directory_copy::{CloneProgress, copy_directory};
 pub use disk::promotion_file::{Promoted, Promotion};
 pub use error::InstanceError;
+pub use following::adopted_directory::HANDED_OVER;
 pub use following::source_check::SourceAnswer;
 pub use following::source_login::SourceLogin;
 pub use handle::guard_lease::LeaseEnforcement;

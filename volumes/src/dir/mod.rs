@@ -36,6 +36,11 @@ const DELETE_BATCH: usize = 500;
 
 const NO_EXTEND: &str = "a directory has no size of its own; it grows with its file system";
 
+/// The path that a volume has, or will have, in the pool at `pool`.
+pub fn data_path(pool: &std::path::Path, id: VolumeId) -> std::path::PathBuf {
+    pool.join(layout::volume_name(id)).join(layout::DATA)
+}
+
 /// The driver of one directory pool. It holds the pool's lock until it is dropped.
 #[derive(Clone, Debug)]
 pub struct DirDriver {

@@ -2,7 +2,7 @@
 
 use super::Fake;
 use crate::backend::Rejected;
-use crate::imports::{ImportBody, ImportService, ImportView, PromoteBody};
+use crate::imports::{AdoptionBody, GivenBackView, ImportBody, ImportService, ImportView, PromoteBody};
 use async_trait::async_trait;
 use pgstead_types::record::{Command, SourceChange};
 use pgstead_types::{ClusterId, OperationId, WallTime};
@@ -17,6 +17,15 @@ impl ImportService for Fake {
         Err(unreachable_source())
     }
     async fn import(&self, _: &ImportBody) -> Result<ImportView, Rejected> {
+        Err(unreachable_source())
+    }
+    async fn check_adoption(&self, _: &AdoptionBody) -> Result<ImportView, Rejected> {
+        Err(unreachable_source())
+    }
+    async fn adopt(&self, _: &AdoptionBody) -> Result<(), Rejected> {
+        Err(unreachable_source())
+    }
+    async fn give_back(&self, _: ClusterId) -> Result<GivenBackView, Rejected> {
         Err(unreachable_source())
     }
     async fn promote(&self, _: ClusterId, _: PromoteBody) -> Result<(OperationId, Vec<String>), Rejected> {

@@ -14,7 +14,7 @@ use axum::response::Response;
 use http::StatusCode;
 use pgstead_types::record::SourceChange;
 
-fn validate(body: &ImportBody) -> Result<(), Problem> {
+pub(super) fn validate(body: &ImportBody) -> Result<(), Problem> {
     let invalid = |why: String| Problem::new(Code::Invalid, why);
     check_spec_size(&body.spec).map_err(invalid)?;
     body.spec.check().map_err(|error| invalid(error.to_string()))?;

@@ -3,6 +3,7 @@
 
 pub mod access_tokens;
 pub mod addresses;
+pub mod adoptions;
 pub mod apply;
 pub(crate) mod autoscale;
 pub mod backups;
@@ -105,6 +106,9 @@ pub static ROUTES: &[Route] = &[
     imports::FINISH.with(Admin, Deployment, Controller, Free, Recorded),
     imports::PROMOTE.with(Admin, Cluster, Controller, Free, Recorded),
     imports::CANCEL.with(Admin, Cluster, Controller, Free, Recorded),
+    adoptions::CHECK.with(Admin, Deployment, Controller, Free, Nothing),
+    adoptions::ADD.with(Admin, Deployment, Controller, Free, Recorded),
+    adoptions::GIVE_BACK.with(Admin, Cluster, Controller, Free, Recorded),
     // Projects.
     projects::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
     projects::CREATE.with(Admin, Deployment, Controller, Free, Recorded),

@@ -57,6 +57,11 @@ const TIED: &[&str] = &[
     "importCluster.source",
     "checkImport.spec",
     "checkImport.source",
+    "adoptServer.spec",
+    "adoptServer.source",
+    "checkAdoption.spec",
+    "checkAdoption.source",
+    "promoteCluster.source_stopped_at",
     "importLogically.spec",
     "checkLogicalImport.spec",
     "createCluster.gateway.own_ports",
@@ -98,6 +103,9 @@ pub(super) fn right_body(operation: &str) -> Value {
         }
         "importCluster" | "checkImport" => json!({ "spec": { "name": "new" },
             "source": { "hosts": [{ "host": "old.example", "port": 5432 }], "user": "admin", "database": "app" } }),
+        "adoptServer" | "checkAdoption" => {
+            json!({ "spec": { "name": "new" }, "source": right_body("importCluster")["source"], "node": "n1" })
+        }
         "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
         "addImage" => json!({ "name": "gis", "reference": "registry.example/postgis:17" }),
         "uploadImagePart" => json!({ "size_bytes": 10, "offset_bytes": 0, "data_base64": "" }),

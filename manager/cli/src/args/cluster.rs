@@ -52,6 +52,13 @@ pub enum ClusterCommands {
         #[command(flatten)]
         create: CreateArgs,
     },
+    /// Take over this host's server of a Patroni cluster, or a plain one, without copying its data. Run it as root on each host,
+    /// standbys first
+    #[command(
+        after_help = "Examples:\n  pgstead cluster adopt app --from-file old.uri --patroni /etc/patroni/config.yml --dry-run\n  \
+        pgstead cluster adopt app --from-file old.uri --patroni /etc/patroni/config.yml --stop-source 'systemctl disable --now patroni'"
+    )]
+    Adopt(super::AdoptArgs),
     /// Make a standby cluster take writes, as soon as its source has stopped; no commit is lost
     #[command(after_help = "Examples:\n  pgstead cluster promote app\n  \
         pgstead cluster promote app --stop-source 'ssh db1 sudo systemctl stop postgresql'\n  pgstead cluster promote app --cancel")]

@@ -14,6 +14,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Create { args, follow_repository: Some(source), delay, .. } => {
             super::follow_repository::create(args, source, *delay, client, screen).await
         }
+        ClusterCommands::Adopt(_) => Err(Failure::usage("only the program pgstead adopts, on the server's host")),
         ClusterCommands::Demote(args) => super::handover::demote(args, client, screen).await,
         ClusterCommands::Follow(args) => super::handover::follow(args, client, screen).await,
         ClusterCommands::Create { args, follow: Some(directory), .. } => {

@@ -23,7 +23,9 @@ pub async fn run(args: &PromoteArgs, client: &Client, screen: &mut Screen<'_>) -
             format!("Commits that have not reached {name} are lost. If the source still runs, both sides take writes.");
         type_the_name(name, &text, "promoting", screen)?;
     }
-    let accepted = client.promote_cluster(name, PromoteBody { accept_data_loss: args.accept_data_loss }).await?;
+    let accepted = client
+        .promote_cluster(name, PromoteBody { accept_data_loss: args.accept_data_loss, source_stopped_at: None })
+        .await?;
     accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     let pending = format!(
         "{name} is still promoted when its source stops; `pgstead cluster promote {name} --cancel` prevents that"

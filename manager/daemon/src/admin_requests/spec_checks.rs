@@ -9,7 +9,7 @@ use pgstead_core::{PlacementRequest, place};
 use pgstead_types::record::{ClusterChange, ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::{ClusterId, NodeId, OperationId};
 use std::collections::BTreeSet;
 
 /// A request to change a cluster's spec.
@@ -33,10 +33,24 @@ impl NodeBackend {
         spec: ClusterSpec,
         check_project: fn(&Record, &ClusterSpec) -> Result<(), Refusal>,
     ) -> Result<NewCluster, Rejected> {
+        self.checked_cluster_on(None, spec, check_project).await
+    }
+
+    /// With a `node`, the cluster's first member is placed there.
+    pub(crate) async fn checked_cluster_on(
+        &self,
+        node: Option<NodeId>,
+        spec: ClusterSpec,
+        check_project: fn(&Record, &ClusterSpec) -> Result<(), Refusal>,
+    ) -> Result<NewCluster, Rejected> {
         refuse_apply_delay(&Default::default(), &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
         self.try_begin_format().await;
         let mut new = self.draft_cluster(spec, PlacementRequest::New, check_project)?;
+        if let Some(node) = node {
+            self.check_fits_on(node, &new.spec, PlacementRequest::New)?;
+            new.members[0].node = node;
+        }
         // Test whether Postgres starts with a new cluster's settings and memory only if the user gave some. The test takes a second, and
         // pgstead's own defaults need no test.
         let asks = new.spec.memory.or(new.spec.memory_default).is_some() || !new.spec.settings.is_empty();
@@ -46,6 +60,20 @@ impl NodeBackend {
         }
         self.check_host_rules(None, &new.members, new.postgres_major, &new.spec).await?;
         Ok(new)
+    }
+
+    /// Checks the hard rules of placement for a node that the request has chosen itself.
+    pub(crate) fn check_fits_on(
+        &self,
+        node: NodeId,
+        spec: &ClusterSpec,
+        request: PlacementRequest<'_>,
+    ) -> Result<(), Rejected> {
+        let record = self.consensus.record();
+        let placed = place(&record, &self.facts()?, spec, request);
+        let Some(against) = placed.judgement.of(node).and_then(|judged| judged.against.as_ref()) else { return Ok(()) };
+        let name = record.nodes.get(&node).map_or("?", |held| held.name.as_str());
+        Err(Rejected::Conflict { why: format!("node {name} can accept no member of this cluster: {against}") })
     }
 
     /// The one list of checks for an update, its dry run and a plan. Returns the entry for the record, and the changed settings that need

@@ -106,6 +106,33 @@ pub async fn daemon_journal() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Runs a program that the operator has named on the command line, and returns its output.
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+pub async fn run_for_operator(program: &std::path::Path, arguments: &[&str]) -> Result<String, String> {
+    let mut command = tokio::process::Command::new(program);
+    let running = command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
+    let ended = tokio::time::timeout(std::time::Duration::from_secs(120), running).await;
+    let output = ended.map_err(|_| "it has not ended in 2 minutes".to_string())?.map_err(|error| error.to_string())?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(format!(
+            "{}: {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default()
+        )),
+    }
+}
+
+/// Runs the operator's own shell command. Its output goes to standard error, because standard output may be JSON for a program.
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+pub async fn run_shell(line: &str) -> Result<(), String> {
+    match tokio::process::Command::new("sh").args(["-c", line]).stdout(io::stderr()).status().await {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(status.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
 /// A program that changes the network takes milliseconds, unless the kernel hangs.
 const NETWORK_TOOL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 

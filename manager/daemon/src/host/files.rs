@@ -99,6 +99,10 @@ impl Layout {
     pub fn members(&self) -> PathBuf {
         self.root.join("members")
     }
+    /// The file with which `pgstead cluster adopt` announces a data directory for the cluster's new member. Its notes lie beside it.
+    pub fn announced_directory(&self, cluster: &str) -> PathBuf {
+        self.root.join("adoptions").join(cluster).with_extension("announced")
+    }
     /// The parent of the members' run directories, which hold sockets, server logs and certificates. Postgres' user owns them.
     pub fn run(&self) -> PathBuf {
         self.root.join("run")

@@ -1,5 +1,6 @@
 //! The commands that run without a daemon.
 
+pub mod adopt;
 pub mod backup;
 pub mod init_and_join;
 pub(crate) mod inject_fault;

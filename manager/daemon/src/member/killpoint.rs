@@ -39,3 +39,10 @@ pub fn pass_link_state(state: &str) {
         std::process::abort();
     }
 }
+
+/// Aborts a command that works on this host's files, if the environment names `point`.
+pub fn pass_named(point: &str) {
+    if std::env::var(VARIABLE).is_ok_and(|wanted| wanted == point) {
+        std::process::abort();
+    }
+}

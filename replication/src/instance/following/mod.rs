@@ -1,5 +1,6 @@
 //! The Postgres of a standby cluster: the head's copy of its source, its stream, and the comparison of WAL histories.
 
+pub mod adopted_directory;
 mod own_wal;
 mod shutdown_checkpoint;
 pub mod source_check;

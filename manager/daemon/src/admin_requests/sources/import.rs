@@ -9,6 +9,7 @@ use pgstead_replication::import::{drop_roles, ensure_roles, read_facts};
 use pgstead_replication::remote::{Remote, RemoteError};
 use pgstead_types::record::{Import, MOVING, NewCluster, Record, SourceChange};
 use pgstead_types::source_facts::SourceFacts;
+use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{ClusterId, NodeId, software};
 
 /// The result of all checks.
@@ -37,8 +38,13 @@ impl Examined {
 }
 
 impl NodeBackend {
-    pub(super) async fn begin_physical_import(&self, asked: &ImportBody) -> Result<ImportView, Rejected> {
-        let examined = self.examine_import(asked).await?;
+    /// With `adopting`, the cluster begins with one member, on that node.
+    pub(super) async fn begin_physical_import(
+        &self,
+        asked: &ImportBody,
+        adopting: Option<NodeId>,
+    ) -> Result<ImportView, Rejected> {
+        let examined = self.examine_import(asked, adopting).await?;
         let (view, Examined { facts, import, new, .. }) = (examined.view(), examined);
         if !view.obstacles.is_empty() {
             let all: Vec<String> =
@@ -70,7 +76,11 @@ impl NodeBackend {
         recorded.map(|()| ImportView { operation, ..view })
     }
 
-    pub(super) async fn examine_import(&self, asked: &ImportBody) -> Result<Examined, Rejected> {
+    pub(super) async fn examine_import(
+        &self,
+        asked: &ImportBody,
+        adopting: Option<NodeId>,
+    ) -> Result<Examined, Rejected> {
         self.ensure_format(MOVING, "an import").await?;
         let primary = Remote::connect_to_primary(&asked.source).await.map_err(unusable)?;
         let facts = read_facts(&asked.source, &primary).await.map_err(unusable)?;
@@ -97,7 +107,11 @@ impl NodeBackend {
                     let notes = vec![format!(
                         "{name} already follows this server; only the address and the allowed superusers change"
                     )];
-                    let plan = ImportPlan { spec: held.spec.clone(), obstacles: Vec::new(), notes };
+                    let mut plan = ImportPlan { spec: held.spec.clone(), obstacles: Vec::new(), notes };
+                    if let Some(node) = adopting {
+                        plan.notes.clear();
+                        self.check_nodes(&mut plan, &facts, &import, &[node], false).await?;
+                    }
                     return Ok(Examined { facts, plan, import, new: None });
                 }
                 Some(_) => {}
@@ -107,7 +121,10 @@ impl NodeBackend {
                 ),
             }
         }
-        let new = self.place_import(&mut plan, &facts, &import).await?;
+        if adopting.is_some() {
+            plan_first_member(&mut plan, &facts);
+        }
+        let new = self.place_import(&mut plan, &facts, &import, adopting).await?;
         import.cluster = new.as_ref().map_or(import.cluster, |new| new.id);
         Ok(Examined { facts, plan, import, new })
     }
@@ -118,11 +135,15 @@ impl NodeBackend {
         plan: &mut ImportPlan,
         facts: &SourceFacts,
         import: &Import,
+        adopting: Option<NodeId>,
     ) -> Result<Option<NewCluster>, Rejected> {
         if facts.system_identifier.is_empty() {
             return Ok(None);
         }
-        let new = match self.checked_cluster(plan.spec.clone(), |record, spec| record.check_project(None, spec)).await {
+        let new = match self
+            .checked_cluster_on(adopting, plan.spec.clone(), |record, spec| record.check_project(None, spec))
+            .await
+        {
             Ok(new) => new,
             Err(why @ (Rejected::Invalid { .. } | Rejected::BadSpec(_))) => {
                 plan.refuse(why.to_string(), "override the source's setting with --set");
@@ -134,15 +155,28 @@ impl NodeBackend {
             }
             Err(other) => return Err(other),
         };
+        let nodes = Vec::from_iter(new.members.iter().map(|member| member.node));
+        self.check_nodes(plan, facts, import, &nodes, adopting.is_none()).await?;
+        Ok(Some(new))
+    }
+
+    async fn check_nodes(
+        &self,
+        plan: &mut ImportPlan,
+        facts: &SourceFacts,
+        import: &Import,
+        nodes: &[NodeId],
+        copies: bool,
+    ) -> Result<(), Rejected> {
         let (major, address, collations) = (facts.major, import.address.clone(), facts.collations.clone());
         let question =
             SourceQuestion { major, address, collations, image: self.consensus.record().image_of(&plan.spec).cloned() };
-        let asked = new.members.iter().map(|member| self.ask_about_source(member.node, &question));
+        let asked = nodes.iter().map(|node| self.ask_about_source(*node, &question));
         let verdicts = futures::future::join_all(asked).await;
-        for (member, verdict) in new.members.iter().zip(verdicts) {
-            self.add_node_obstacles(plan, facts, member.node, verdict?);
+        for (node, verdict) in nodes.iter().zip(verdicts) {
+            self.add_node_obstacles(plan, facts, *node, verdict?, copies);
         }
-        Ok(Some(new))
+        Ok(())
     }
 
     async fn ask_about_source(&self, node: NodeId, question: &SourceQuestion) -> Result<SourceVerdict, Rejected> {
@@ -152,7 +186,14 @@ impl NodeBackend {
         self.ask_node(node, CHECK_SOURCE, question).await?.ok_or_else(earlier_version)
     }
 
-    fn add_node_obstacles(&self, plan: &mut ImportPlan, facts: &SourceFacts, node: NodeId, verdict: SourceVerdict) {
+    fn add_node_obstacles(
+        &self,
+        plan: &mut ImportPlan,
+        facts: &SourceFacts,
+        node: NodeId,
+        verdict: SourceVerdict,
+        copies: bool,
+    ) {
         let (record, view) = (self.consensus.record(), self.controller.view());
         let name = record.nodes.get(&node).map_or("a node", |held| held.name.as_str());
         if let Some(why) = verdict.replication_failure {
@@ -186,11 +227,30 @@ impl NodeBackend {
         let pool =
             seen.report.storage.as_ref().and_then(|storage| storage.pool_for(plan.spec.storage_class.as_deref()));
         let room = pool.map(|pool| pool.free).into_iter().chain(plan.spec.volume_size.map(|size| size.0)).min();
-        if let Some(room) = room.filter(|room| *room < facts.size) {
+        if let Some(room) = room.filter(|room| copies && *room < facts.size) {
             let remedy = "extend its pool, or raise --volume-size";
             plan.refuse(format!("{name} has room for {room}, and the source has {}", facts.size), remedy);
         }
     }
+}
+
+/// An adoption tells Patroni of the slot, translates `pg_hba.conf`, and leaves the pages as they are.
+fn plan_first_member(plan: &mut ImportPlan, facts: &SourceFacts) {
+    plan.spec = with_members(plan.spec.clone(), 1);
+    plan.notes.retain(|note| {
+        !["Patroni drops", "pg_hba.conf", "the source has no data checksums"]
+            .iter()
+            .any(|of_copy| note.starts_with(of_copy))
+    });
+    if !facts.has_checksums {
+        plan.notes.push("the data has no checksums, and is taken as it is; `pgstead member checksums MEMBER` turns them on afterwards".to_string());
+    }
+}
+
+/// In an adoption, a commit cannot wait for more standbys than have been adopted so far.
+pub(super) fn with_members(spec: ClusterSpec, members: u8) -> ClusterSpec {
+    let sync_replicas = spec.sync_replicas.filter(|_| members > 1 && spec.durability != Durability::Asynchronous);
+    ClusterSpec { members, sync_replicas: sync_replicas.map(|asked| asked.min(members - 1)), ..spec }
 }
 
 /// The name is known before the import, so that Patroni can be told. It differs between deployments.

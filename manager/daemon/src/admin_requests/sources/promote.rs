@@ -37,15 +37,19 @@ impl NodeBackend {
         let source = self.observe_source(&cluster).await;
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         // A pending request has seen the source run, unless it accepted loss.
-        let is_checked = earlier.is_some_and(|earlier| !earlier.accepts_data_loss);
+        // An adoption has had its checks before it stopped the source.
+        let is_checked = earlier.is_some_and(|earlier| !earlier.accepts_data_loss) || asked.source_stopped_at.is_some();
         let obstacle = match &source {
+            _ if asked.source_stopped_at.is_some() => source.why_writable(),
             SourceSeen::Writable { why } => Some(why.clone()),
             _ if asked.accept_data_loss || is_checked => None,
             _ => Cutover { cluster: &cluster, observed: &view.observed, policy: &self.policy }.obstacle(&source),
         };
         obstacle.map_or(Ok(()), |why| Err(refused(why)))?;
         let mut warnings = match record.imports.get(&id).filter(|_| source.primary_position().is_some()) {
-            Some(import) => check_running_source(&self.consensus.record(), import, &cluster, &view.observed).await?,
+            Some(import) => {
+                check_running_source(&self.consensus.record(), import, &cluster, &view.observed, false).await?
+            }
             None => Vec::new(),
         };
         let limits = self.limits_of_head(&cluster).await?;
@@ -58,12 +62,28 @@ impl NodeBackend {
         warnings.extend(raised.map(|(name, value)| format!("the spec now has {name} = {value}, as the source has")));
         let promotion = Promotion {
             operation: earlier.map_or_else(|| OperationId::from_uuid(Uuid::now_v7()), |earlier| earlier.operation),
-            source_reached: source.primary_position().unwrap_or_default(),
+            source_reached: source.primary_position().or(asked.source_stopped_at).unwrap_or_default(),
             accepts_data_loss: asked.accept_data_loss,
             expires: WallTime::now().plus(REQUEST_LIFETIME),
         };
         self.change_source(id, SourceChange::RequestPromotion { promotion, limits }).await?;
         Ok((promotion.operation, warnings))
+    }
+
+    /// The checks of a request, for an adoption. It pauses Patroni and stops the source itself, and makes its request only then.
+    pub(super) async fn check_cutover(&self, cluster: &ClusterRecord) -> Result<(), Rejected> {
+        cluster.check_promotable()?;
+        let (record, source) = (self.consensus.record(), self.observe_source(cluster).await);
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        if let Some(import) = record.imports.get(&cluster.id) {
+            check_running_source(&record, import, cluster, &view.observed, true).await?;
+        }
+        // A primary without standbys is its cluster's first member.
+        if cluster.members.is_empty() {
+            return Ok(());
+        }
+        let obstacle = Cutover { cluster, observed: &view.observed, policy: &self.policy }.obstacle(&source);
+        obstacle.map_or(Ok(()), |why| Err(refused(why)))
     }
 
     /// A standby cluster has its source's passwords, and rules for clients of its own.
@@ -99,9 +119,11 @@ async fn check_running_source(
     import: &Import,
     cluster: &ClusterRecord,
     observed: &Observed,
+    will_pause_patroni: bool,
 ) -> Result<Vec<String>, Rejected> {
     let primary = Remote::connect_to_primary(&import.address).await.map_err(refused)?;
-    let facts = read_facts(&import.address, &primary).await.map_err(refused)?;
+    let mut facts = read_facts(&import.address, &primary).await.map_err(refused)?;
+    facts.is_patroni_paused |= will_pause_patroni;
     let obstacles = obstacles_since_import(&cluster.spec, &facts, &import.allowed_superusers);
     let mut obstacles: Vec<String> = obstacles.iter().map(|one| format!("{} ({})", one.problem, one.remedy)).collect();
     let own = format!("pgstead_{}", cluster.id.as_uuid().simple());

@@ -17,6 +17,9 @@ impl Executor<'_> {
     }
 
     pub(super) async fn copy_source(&self) -> Result<(), ExecuteError> {
+        if self.take_announced_directory().await? {
+            return Ok(());
+        }
         if let Some(Source::Repository(source)) = self.cluster.source() {
             return self.copy_from_repository(source).await.map_err(ExecuteError::Repository);
         }

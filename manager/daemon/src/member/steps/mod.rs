@@ -1,6 +1,7 @@
 //! Executes the steps that the agent chooses for a member, such as starting, rewinding or promoting its Postgres.
 
 pub mod address_change;
+mod adopted_directory;
 mod change_environment;
 pub mod execute;
 pub mod fetch_delta;

@@ -26,6 +26,9 @@ impl Executor<'_> {
     }
 
     pub(super) async fn clone_data(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
+        if self.take_announced_directory().await? {
+            return Ok(());
+        }
         let source = self.source(Upstream::of(leader, epoch))?;
         self.await_source(&source).await?;
         self.set_old_data_aside().await?;
