@@ -6,7 +6,7 @@
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
 #   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
 #              arping; pgBackRest; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
-#              server, an accessibility checker, OCI images of this machine's Postgres, and a registry for them
+#              server, an accessibility checker, an OpenID provider, OCI images of this machine's Postgres, and a registry for them
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
@@ -125,6 +125,7 @@ check_test() {
     has wg || packages+=(wireguard-tools)
     has wireguard-go || has wireguard || packages+=(wireguard-go)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
+    has openssl || packages+=(openssl)
     has chromium || packages+=(chromium fonts-liberation)
     cmp -s tests/browser/package.json target/browser/installed.json || axe=yes
     [ "$axe" = no ] || has npm || packages+=(npm)

@@ -28,7 +28,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const COOKIE: &str = "__Host-pgstead-login";
 /// The browser returns from another site, and would withhold a strict cookie.
 const ATTRIBUTES: &str = "Path=/; HttpOnly; Secure; SameSite=Lax";
 /// Longer than the provider and a quorum may take together.
@@ -64,6 +63,11 @@ struct Returned {
     error_description: Option<String>,
 }
 
+/// Each login has its own cookie, so that logins in two tabs both succeed.
+fn cookie_name(state: &str) -> String {
+    format!("__Host-pgstead-login-{}", String::from_iter(state.chars().filter(char::is_ascii_alphanumeric).take(8)))
+}
+
 /// The provider refuses a host that its client does not list.
 fn redirect_uri(request: &Parts) -> String {
     format!("https://{}{CALLBACK_PATH}", authority(request).unwrap_or_default())
@@ -84,15 +88,16 @@ async fn leave(State(console): State<Console>, Query(wish): Query<Wish>, request
     let next = wish.next.filter(|next| next.len() <= NEXT_BYTES_MAX);
     let begun = Begun { secret: view.secret, state: view.state.unwrap_or_default(), next, project: wish.project };
     let value = URL_SAFE_NO_PAD.encode(json!(begun).to_string());
-    let cookie = format!("{COOKIE}={value}; Max-Age={}; {ATTRIBUTES}", view.expires_in_s);
+    let cookie = format!("{}={value}; Max-Age={}; {ATTRIBUTES}", cookie_name(&begun.state), view.expires_in_s);
     ([(header::SET_COOKIE, cookie)], Redirect::to(&view.url)).into_response()
 }
 
 async fn come_back(State(console): State<Console>, Query(returned): Query<Returned>, request: Parts) -> Response {
     let open = |value: &str| serde_json::from_slice::<Begun>(&URL_SAFE_NO_PAD.decode(value).ok()?).ok();
     let is_this = |begun: &Begun| returned.state.as_ref() == Some(&begun.state);
-    let Some(begun) = cookies(&request.headers, COOKIE).filter_map(open).find(is_this) else {
-        let why = "this browser has not begun this login, has begun a newer one, or has taken more than 10 minutes; try again";
+    let name = cookie_name(returned.state.as_deref().unwrap_or_default());
+    let Some(begun) = cookies(&request.headers, &name).filter_map(open).find(is_this) else {
+        let why = "this browser has not begun this login, or has taken more than 10 minutes; try again";
         return refusal(&console, StatusCode::UNAUTHORIZED, None, why);
     };
     let refuse = |status: StatusCode, why: &str| refusal(&console, status, begun.next.as_deref(), why);
@@ -112,7 +117,7 @@ async fn come_back(State(console): State<Console>, Query(returned): Query<Return
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "this node cannot make a session now; try another node");
     };
     let others = if begun.project.is_some() { Vec::new() } else { login.other_projects };
-    let cookies = [(header::SET_COOKIE, cookie), (header::SET_COOKIE, format!("{COOKIE}=; Max-Age=0; {ATTRIBUTES}"))];
+    let cookies = [(header::SET_COOKIE, cookie), (header::SET_COOKIE, format!("{name}=; Max-Age=0; {ATTRIBUTES}"))];
     (AppendHeaders(cookies), welcome(&who, page_after(begun.next.as_deref()), &others)).into_response()
 }
 

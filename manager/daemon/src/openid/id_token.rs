@@ -108,14 +108,16 @@ pub(super) fn person(claims: &Value, provider: &Provider) -> Result<Person, Stri
 fn name(claims: &Value) -> Option<&str> {
     let text = |claim: &str| claims[claim].as_str().filter(|text| !text.is_empty());
     let is_unverified = claims["email_verified"] == false || claims["email_verified"] == "false";
-    text("email").filter(|_| !is_unverified).or(text("preferred_username"))
+    text("email").filter(|_| !is_unverified).or(text("preferred_username")).or(text("upn"))
 }
 
-/// The claim's name may be a URL, which has dots, or a path with dots between its steps. A single group may come without a list.
+/// The claim's name may be a URL, which has dots, or a path with dots between its steps. A single group may come without a list, and
+/// several as the keys of an object.
 fn groups(claims: &Value, claim: &str) -> Option<Vec<String>> {
     match claims.get(claim).or_else(|| claim.split('.').try_fold(claims, |within, step| within.get(step)))? {
         Value::String(group) => Some(vec![group.clone()]),
         Value::Array(all) => Some(all.iter().filter_map(Value::as_str).map(str::to_string).collect()),
+        Value::Object(all) => Some(all.keys().cloned().collect()),
         _ => None,
     }
 }
@@ -133,8 +135,9 @@ mod tests {
     #[test]
     fn groups_and_names_are_found_where_providers_put_them() {
         let claims = json!({ "sub": "7", "email": "boss@example.com", "email_verified": false, "preferred_username": "ada",
-            "groups": "dba", "https://example.com/groups": ["dba", 5], "realm_access": { "roles": ["dba"] } });
-        for claim in ["groups", "https://example.com/groups", "realm_access.roles"] {
+            "groups": "dba", "urn:roles": { "dba": { "1": "example.com" } },
+            "https://example.com/groups": ["dba", 5], "realm_access": { "roles": ["dba"] } });
+        for claim in ["groups", "urn:roles", "https://example.com/groups", "realm_access.roles"] {
             assert_eq!(read(&claims, claim), Ok(("ada".to_string(), Some(vec!["dba".to_string()]))), "{claim}");
         }
         assert_eq!(read(&json!({ "sub": "7", "email": "" }), "groups"), Ok(("7".to_string(), None)));
