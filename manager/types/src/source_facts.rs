@@ -3,7 +3,7 @@
 use crate::position::{Bytes, Position};
 use crate::server_address::HostPort;
 use crate::settings::Settings;
-use crate::software::SoftwareUsed;
+use crate::software::{SoftwareUsed, library_key};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,3 +86,34 @@ pub enum HostState {
 }
 
 pub type HostStates = BTreeMap<HostPort, HostState>;
+
+/// These settings describe the source's host, its logs or its own replication.
+const HOST_PREFIXES: &str =
+    "archive_ bonjour dynamic_ external_ huge_page krb_ log_file log_rotation_ log_truncate_ recovery_ ssl_ syslog_";
+const HOST_SUFFIXES: &str = "_command _directory _file";
+const HOST_SETTINGS: &str = "default_transaction_read_only hot_standby_feedback idle_replication_slot_timeout lc_messages \
+    log_line_prefix log_timezone max_slot_wal_keep_size max_stack_depth shared_memory_type wal_keep_size wal_sync_method";
+/// The libraries of other cluster managers.
+const MANAGERS: &str = "bg_mon pg_failover_slots pgautofailover repmgr";
+
+fn has(list: &str, name: &str) -> bool {
+    list.split_whitespace().any(|listed| listed == name)
+}
+
+/// Whether a setting, named in lower case, makes no sense under pgstead although a spec may have it.
+pub fn is_of_host(name: &str) -> bool {
+    match name.split_once('.') {
+        Some((library, _)) => has(MANAGERS, library),
+        None => {
+            has(HOST_SETTINGS, name)
+                || HOST_PREFIXES.split_whitespace().any(|prefix| name.starts_with(prefix))
+                || HOST_SUFFIXES.split_whitespace().any(|suffix| name.ends_with(suffix))
+        }
+    }
+}
+
+/// The value of `shared_preload_libraries` without the libraries of other cluster managers.
+pub fn without_managers(libraries: &str) -> String {
+    let kept = libraries.split(',').map(str::trim).filter(|name| !has(MANAGERS, &library_key(name.trim_matches('"'))));
+    kept.collect::<Vec<_>>().join(",")
+}
