@@ -18,7 +18,7 @@ const SETTINGS: &str = "SET role = none; SET synchronous_commit = on; SET lock_t
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('jit', 'idle_session_timeout', 'transaction_timeout')";
 /// Keeps passwords out of the log and the statistics, and users' event triggers out of a superuser's session.
 const OF_SUPERUSER: &str = "SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic; \
-    SET pg_stat_statements.track_utility = off; SET session_replication_role = replica";
+    SET pg_stat_statements.track_utility = off; SET pgaudit.log = none; SET session_replication_role = replica";
 
 pub struct Session {
     remote: Remote,

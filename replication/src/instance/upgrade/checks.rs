@@ -100,6 +100,10 @@ pub(super) async fn check_extensions(
     for Extension { name, version } in old.rows(doing, used).await? {
         match available.iter().find(|offered| offered.name == name) {
             Some(offered) if offered.version == version => {}
+            // pgaudit has no update scripts between major versions, and holds no data.
+            Some(_) if name == "pgaudit" => {
+                updates.push(format!("DROP EXTENSION {name}; CREATE EXTENSION {name}, in database {database}"));
+            }
             Some(_) => updates.push(format!("ALTER EXTENSION {name} UPDATE, in database {database}")),
             None => obstacles.push(Obstacle::new(
                 format!("database {database} uses the extension {name}, which is not installed for the new version"),
