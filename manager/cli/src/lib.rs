@@ -21,6 +21,7 @@ mod secret_file;
 mod spec;
 mod spec_file;
 mod spellings;
+mod translate;
 mod wait;
 
 pub use args::LoginArgs;
