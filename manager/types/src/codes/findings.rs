@@ -66,6 +66,7 @@ words! {
         NeighbourCounts = "neighbour_counts",
         MembersTooClose = "members_too_close",
         VotersTooClose = "voters_too_close",
+        WitnessUnreachable = "witness_unreachable",
         ShortOfCopies = "short_of_copies",
         SyncSetAway = "sync_set_away",
         SyncSetChanging = "sync_set_changing",
