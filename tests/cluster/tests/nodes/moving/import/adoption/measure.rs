@@ -1,0 +1,80 @@
+//! Measures an adoption from Patroni: its time, its new disk space, and its pause of writes beside Patroni's own switchover.
+//! `PGSTEAD_ADOPT_MB` is the size of the data, which each of the three servers has.
+
+mod long {
+    use super::super::super::steps::*;
+    use super::super::super::under_patroni::{NAMES, UnderPatroni, patronictl};
+    use super::super::Old;
+    use crate::support::SOON;
+    use anyhow::ensure;
+    use pgstead_types::Tick;
+    use std::path::Path;
+
+    /// The kilobytes of all hosts. The writers make WAL whether or not the servers are adopted, so it is counted separately.
+    async fn used(old: Old<'_>, options: &str) -> anyhow::Result<i64> {
+        let folders = old.servers.iter().map(|server| server.folder()).chain([old.bed.folder().to_path_buf()]);
+        let folders = Vec::from_iter(folders.map(|folder| folder.display().to_string())).join(" ");
+        let line = format!("du -skc --exclude=etcd {options} {folders} | tail -n 1 | cut -f 1");
+        Ok(pgstead_cluster_tests::run(Path::new("sh"), &["-c", &line], &[]).await?.output()?.trim().parse()?)
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn an_adoption_takes_no_space_and_pauses_writes_briefly() -> anyhow::Result<()> {
+        let megabytes: i64 = std::env::var("PGSTEAD_ADOPT_MB").map_or(Ok(100), |text| text.parse())?;
+        let bed = bed(3).await?;
+        let mut under = UnderPatroni::start_primary(&bed, 3, &serde_json::json!({ "synchronous_mode": true })).await?;
+        let ballast = format!(
+            "CREATE TABLE ballast (page text); ALTER TABLE ballast ALTER page SET STORAGE PLAIN; \
+             INSERT INTO ballast SELECT repeat('x', 8000) FROM generate_series(1, {megabytes} * 128)"
+        );
+        for statement in [ballast.as_str(), "VACUUM (FREEZE, ANALYZE) ballast", "CHECKPOINT"] {
+            under.servers[0].sql("app", statement).await?;
+        }
+        under.start_standbys(&bed).await?;
+        let (old, servers) = (Old { bed: &bed, servers: &under.servers }, &under.servers);
+        let stops = Vec::from_iter(under.patronis.iter().map(|patroni| format!("kill {}", patroni.0.id())));
+        let stop = |index: usize| ["--stop-source", stops[index].as_str()];
+        let (inodes, before) = (old.inodes()?, [used(old, "--exclude=pg_wal").await?, used(old, "").await?]);
+
+        let began = Tick::now();
+        old.succeeds(2, &stop(2)).await?;
+        let first_step = Tick::now().since(began);
+        let (writers, mut switchovers) = (writers(&bed).await?, Vec::new());
+        let sync_standby = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'";
+        for (from, to) in [(0, 1), (1, 0), (0, 1)] {
+            source_says(&bed, &servers[from], sync_standby, NAMES[to]).await?;
+            caught_up(&bed, &servers[from]).await?;
+            let (began, line) =
+                (Tick::now(), format!("switchover --leader {} --candidate {} --force", NAMES[from], NAMES[to]));
+            patronictl(&servers[0], &line).await?;
+            source_says(&bed, &servers[to], sync_standby, NAMES[from]).await?;
+            writers.all_write_again(Tick::now(), SOON).await?;
+            switchovers.push(writers.longest_gap(began).length);
+        }
+        caught_up(&bed, &servers[1]).await?;
+
+        let (began, [of_standby, of_primary]) = (Tick::now(), [stop(0), stop(1)]);
+        let last_standby = async {
+            old.last_step_waits(1).await?;
+            old.succeeds(0, &of_standby).await
+        };
+        tokio::try_join!(old.succeeds(1, &of_primary), last_standby)?;
+        let last_step = Tick::now().since(began);
+        writers.all_write_again(Tick::now(), SOON).await?;
+        let pause = writers.longest_gap(began).length;
+        let (space, with_wal) = (used(old, "--exclude=pg_wal").await? - before[0], used(old, "").await? - before[1]);
+        println!("data on each of 3 hosts: {megabytes} MB");
+        println!("time: {:.1?} (first step {first_step:.1?}, last step {last_step:.1?})", first_step + last_step);
+        println!(
+            "new space: {space} kB, {:.2} % of the data; with WAL {with_wal} kB",
+            space as f64 / (megabytes * 3 * 1024) as f64 * 100.0
+        );
+        println!("pause of writes: {pause:.2?}; Patroni's switchovers: {switchovers:.2?}");
+        ensure!(old.inodes_of_members().await? == inodes, "a member was copied");
+        let target = bed.read_write("app").await?.with_password(pgstead_cluster_tests::ForeignPostgres::PASSWORD);
+        let checked = pgstead_cluster_tests::check(&target, &writers.stop().await.acknowledged).await?;
+        ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
+        Ok(())
+    }
+}
