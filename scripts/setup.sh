@@ -16,7 +16,9 @@
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
 #   azurite    Microsoft's emulator of Azure Blob Storage, from npm into target/
 #   pinned     Postgres 15 and 17 in exact minor versions, from conda-forge into target/; it needs micromamba
+#   pinned-16  the same for Postgres 16
 #   pinned-18  the same for Postgres 18
+#   extensions Postgres 15 and 17 with pgvector, PostGIS, pg_cron and pgaudit in target/; it needs micromamba
 #   images     all OCI images for the tests in target/, also those of Postgres 17 and of two minor versions
 #   patroni    Patroni in target/, and etcd (neither is started)
 #   ansible    ansible-core in target/, and what the hosts of its test need
@@ -51,6 +53,7 @@ linters=no
 seaweedfs=no
 azurite=no
 patroni=no
+extensions=no
 ansible=no
 newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
@@ -206,9 +209,11 @@ for part in "${parts[@]}"; do
         has npm || packages+=(npm)
         ;;
     pinned) check_pinned 15.17 15.18 17.10 ;;
+    extensions) scripts/extensions.sh --have || extensions=yes ;;
+    pinned-16) check_pinned 16.14 ;;
     pinned-18) check_pinned 18.6 ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, azurite, pinned, pinned-18 or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18 or pgbackrest" ;;
     esac
 done
 

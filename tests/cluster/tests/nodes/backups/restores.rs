@@ -3,10 +3,16 @@
 use crate::support::{Bed, LATER, newer_postgres};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::check;
+use pgstead_cluster_tests::fixtures::Pinned;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback() -> anyhow::Result<()> {
-    let bed = Bed::with_backups(1, "", "").await?;
+    restore_at_every_kind_of_target("").await
+}
+
+/// `config` goes into `node.toml`.
+async fn restore_at_every_kind_of_target(config: &str) -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, config, "").await?;
     let first = bed.insert(1).await?;
     bed.insert(2).await?;
     bed.run_command("backup mark app two-rows").await?;
@@ -60,8 +66,21 @@ async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_a_standby_under_load_passes_a_drill_on_a_newer_postgres() -> anyhow::Result<()> {
-    let bed =
-        Bed::with_backups(2, &format!("postgres_bin = [{:?}]", newer_postgres()?), "--set shared_buffers=1MB").await?;
+    back_up_a_standby_and_restore(&format!("postgres_bin = [{:?}]", newer_postgres()?)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgres_16_is_backed_up_drilled_and_restored() -> anyhow::Result<()> {
+    back_up_a_standby_and_restore(&Pinned::node_config(&[Pinned::V16])?).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgres_18_is_backed_up_drilled_and_restored() -> anyhow::Result<()> {
+    back_up_a_standby_and_restore(&Pinned::node_config(&[Pinned::V18])?).await
+}
+
+async fn back_up_a_standby_and_restore(config: &str) -> anyhow::Result<()> {
+    let bed = Bed::with_backups(2, config, "--set shared_buffers=1MB").await?;
     let (client, writers) = (bed.client()?, bed.writers().await?);
     let leader = bed.wait_healthy("app", LATER).await?.leader.context("it has a leader")?;
     bed.run_command("backup create app").await?;
@@ -137,4 +156,20 @@ async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_t
         other => Err(format!("{other:?}")),
     };
     bed.wait_for("the clusters of the drills and of the failed restore are gone", LATER, alone).await
+}
+
+mod long {
+    use super::{Pinned, restore_at_every_kind_of_target};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn postgres_16_is_restored_at_every_kind_of_target() -> anyhow::Result<()> {
+        restore_at_every_kind_of_target(&Pinned::node_config(&[Pinned::V16])?).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn postgres_18_is_restored_at_every_kind_of_target() -> anyhow::Result<()> {
+        restore_at_every_kind_of_target(&Pinned::node_config(&[Pinned::V18])?).await
+    }
 }

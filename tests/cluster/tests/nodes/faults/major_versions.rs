@@ -1,24 +1,41 @@
-//! Tests failover, rejoin with and without `pg_rewind`, switchover and restart on a newer major version of Postgres.
+//! Tests failover, rejoin with and without `pg_rewind`, switchover and restart on the newer major versions of Postgres.
 
 use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab};
 use crate::support::{LATER, LONG_LEASE, newer_postgres, session};
 use anyhow::ensure;
 use pgstead_cluster_tests::Setup;
+use pgstead_cluster_tests::fixtures::Pinned;
 use pgstead_types::Tick;
 use std::fs;
+use std::path::Path;
 
 #[test]
 fn a_newer_postgres_fails_over_rewinds_and_switches_over_like_the_oldest() -> anyhow::Result<()> {
-    let bin = newer_postgres()?;
+    fail_over_rewind_and_switch_over(&newer_postgres()?, 17)
+}
+
+#[test]
+fn postgres_16_fails_over_rewinds_and_switches_over() -> anyhow::Result<()> {
+    fail_over_rewind_and_switch_over(&Pinned::V16.bin()?, 16)
+}
+
+#[test]
+fn postgres_18_fails_over_rewinds_and_switches_over() -> anyhow::Result<()> {
+    fail_over_rewind_and_switch_over(&Pinned::V18.bin()?, 18)
+}
+
+fn fail_over_rewind_and_switch_over(bin: &Path, major: u32) -> anyhow::Result<()> {
     let setup = Setup { config: format!("postgres_bin = [{bin:?}]\n{LONG_LEASE}\n"), ..Setup::default() };
     in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         let asking = session(&bed.read_write("app").await?).await?;
         let version: String = asking.query_one("show server_version_num", &[]).await?.get(0);
         println!("on Postgres {version}");
-        ensure!(version.parse::<u32>()? >= 170_000, "it runs on {version}");
-        let alter: String = asking.query_one("show allow_alter_system", &[]).await?.get(0);
-        ensure!(alter == "off", "settings can be changed behind the record's back");
+        ensure!(version.parse::<u32>()? >= major * 10_000, "it runs on {version}");
+        if major >= 17 {
+            let alter: String = asking.query_one("show allow_alter_system", &[]).await?.get(0);
+            ensure!(alter == "off", "settings can be changed behind the record's back");
+        }
         drop(asking);
 
         let leader = bed.leader_node("app").await?;
