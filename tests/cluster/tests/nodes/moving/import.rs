@@ -1,9 +1,11 @@
 //! Physical imports from a plain Postgres, under write load.
 
+mod adoption;
 mod faults;
 mod patroni;
 mod steps;
 mod tablespaces;
+mod under_patroni;
 mod upkeep;
 
 use crate::support::{SOON, session};
