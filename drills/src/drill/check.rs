@@ -4,7 +4,7 @@ use super::aim::aim;
 use super::parts::{Action, Aim, Drill, Fault, Mistake};
 use crate::measure::{Amount, Measure};
 use pgstead_core::{Facts, PlacementRequest, place, voters_to_survive};
-use pgstead_types::record::{NodeRecord, Record};
+use pgstead_types::record::{NodeRecord, Record, WitnessRecord};
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::survival::{Host, Part, Spread};
 use pgstead_types::{NodeId, WallTime};
@@ -157,6 +157,18 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
         place(&record, &Facts::default().with_all(record.nodes.keys().copied()), spec, PlacementRequest::New).nodes();
     let (members, _) =
         placed.map_err(|error| drill.spec_origin.refuses(format!("the hosts do not fit the cluster: {error}")))?;
+    record.witness = drill.witness.as_ref().map(|at| WitnessRecord {
+        id: NodeId::from_u128(u128::MAX),
+        name: format!("n{}", drill.hosts.len() + 1),
+        host: String::new(),
+        port: 0,
+        region: at.region.clone(),
+        zone: at.zone.clone(),
+        root_pem: String::new(),
+        key: Default::default(),
+        joined_at: WallTime(0),
+    });
+    let witness = record.witness_node();
     let voters = voters_to_survive(&record, spec.survive);
     members.iter().map(|leader| &record.nodes[leader]).try_for_each(|leader| {
         let host = |node: &NodeRecord| Host {
@@ -172,7 +184,7 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
             reachable: true,
             serves: true,
         };
-        check_faults(drill, &healthy_spread(spec, record.nodes.values().map(host).collect()))
+        check_faults(drill, &healthy_spread(spec, record.nodes.values().chain(witness.as_ref()).map(host).collect()))
     })
 }
 

@@ -26,6 +26,7 @@ struct File {
     #[serde(default)]
     description: String,
     hosts: Option<Spanned<Vec<String>>>,
+    witness: Option<Spanned<String>>,
     #[serde(default)]
     line: Vec<Spanned<LineTable>>,
     #[serde(default)]
@@ -107,13 +108,16 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         limits.insert(limit.measure, (limit.most, source.of(key)));
     }
     let hosts = source.hosts(file.hosts, &spec)?;
+    let witness = file.witness.map(|named| source.witness(&named, &hosts)).transpose()?;
+    let places = Vec::from_iter(hosts.iter().chain(witness.as_ref()).cloned());
     let through = file.load.through.filter(|key| *key.get_ref() == Through::FloatingAddress);
     Ok(Drill {
         name: name.to_string(),
         description: file.description,
-        lines: source.lines(file.line, &hosts)?,
+        lines: source.lines(file.line, &places)?,
         lines_are_optional: false,
         hosts,
+        witness,
         timing: source.timing(&file.timing)?,
         spec,
         spec_origin,
@@ -125,6 +129,12 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         faults: file.fault.into_iter().map(|table| source.fault(table)).collect::<Result<_, _>>()?,
         limits,
     })
+}
+
+fn parse_place(text: &str, origin: Origin) -> Result<Place, Mistake> {
+    let (region, zone) = text.split_once('/').unwrap_or(("default", text));
+    check_name("region", region).and(check_name("zone", zone)).map_err(|error| origin.refuses(error.to_string()))?;
+    Ok(Place { region: region.to_string(), zone: zone.to_string() })
 }
 
 fn bare(value: &Value) -> String {
@@ -202,14 +212,18 @@ impl Source<'_> {
             );
             return Err(origin.refuses(why));
         }
-        let place = |text: &String| {
-            let (region, zone) = text.split_once('/').unwrap_or(("default", text));
-            check_name("region", region)
-                .and(check_name("zone", zone))
-                .map_err(|error| origin.refuses(error.to_string()))?;
-            Ok(Place { region: region.to_string(), zone: zone.to_string() })
-        };
-        named.iter().map(place).collect()
+        named.iter().map(|text| parse_place(text, origin)).collect()
+    }
+
+    fn witness(&self, named: &Spanned<String>, hosts: &[Place]) -> Result<Place, Mistake> {
+        let place = parse_place(named.get_ref(), self.of(named))?;
+        let has_regions = hosts.windows(2).any(|pair| pair[0].region != pair[1].region);
+        if hosts.len() < 2 || hosts.iter().any(|host| *host == place || (has_regions && host.region == place.region)) {
+            return Err(self
+                .of(named)
+                .refuses("a witness needs two hosts, and a third place; name another region or zone"));
+        }
+        Ok(place)
     }
 
     /// A later table changes what an earlier one has set.

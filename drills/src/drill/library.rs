@@ -21,6 +21,7 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "control-plane-lost",
     "zone-lost",
     "region-lost",
+    "site-lost",
     "line-cut",
     "region-flapping",
     "bad-lines",

@@ -50,6 +50,8 @@ pub struct Drill {
     pub description: String,
     /// The fields from here to `spec` are for a throwaway cluster.
     pub hosts: Vec<Place>,
+    /// It gets the number after the last host.
+    pub witness: Option<Place>,
     pub lines: Lines,
     /// A machine that cannot delay packets runs the drill without its lines. Set for the library's drills.
     pub lines_are_optional: bool,

@@ -76,7 +76,7 @@ impl Deployment {
             true => format!("https://[{}]:{}", node.host, node.port),
             false => format!("https://{}:{}", node.host, node.port),
         };
-        let servers = nodes.iter().filter(|node| !hit.contains(&node.name)).map(server).collect();
+        let servers = nodes.iter().filter(|node| !node.witness && !hit.contains(&node.name)).map(server).collect();
         Client::new(&Profile { servers, named: self.profile.servers.clone(), ..self.profile.clone() })
     }
 

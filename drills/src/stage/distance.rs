@@ -22,7 +22,8 @@ pub struct Distance {
 impl Distance {
     /// The devices are in the namespace of the directory's keeper afterwards.
     pub async fn start(drill: &Drill, network: &Network, scratch: &Scratch) -> anyhow::Result<Self> {
-        let hosts = || (1..).map(|number| network.address(number)).zip(&drill.hosts);
+        let hosts =
+            || (1..).map(|number| network.address(number)).zip(drill.hosts.iter().chain(drill.witness.as_ref()));
         let node = |(address, place): (_, &Place)| Node {
             address,
             region: place.region.clone(),

@@ -111,12 +111,20 @@ impl Throwaway {
             typed("pgstead token create");
             self.add_node(drill, number, &token.await?.token, software, typed).await?;
         }
+        let count = drill.hosts.len() + usize::from(drill.witness.is_some());
+        if drill.witness.is_some() {
+            let token = wait_for("a witness may join", STEP_TIME, async || {
+                api.create_witness_token(None).await.map_err(|error| error.to_string())
+            });
+            typed("pgstead token create --witness");
+            self.add_node(drill, u8::try_from(count)?, &token.await?.token, software, typed).await?;
+        }
         let joined = wait_for("every node has joined", STEP_TIME, async || {
             let nodes = api.nodes().await.map_err(|error| error.to_string())?;
             let mut pending =
                 nodes.iter().flat_map(|node| &node.findings).filter(|found| found.code == FindingCode::NotVotingYet);
             let ready = nodes.iter().filter(|node| is_reachable(node)).count();
-            if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
+            if ready == count && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
         });
         joined.await?;
         Ok(deployment)
@@ -219,7 +227,8 @@ impl Throwaway {
         Software { postgres_bin, vm_kernel_and_modules, .. }: Software<'_>,
         typed: &dyn Fn(&str),
     ) -> anyhow::Result<()> {
-        let (name, place) = (format!("n{number}"), &drill.hosts[usize::from(number) - 1]);
+        let place = drill.hosts.get(usize::from(number) - 1).or(drill.witness.as_ref());
+        let (name, place) = (format!("n{number}"), place.context("the drill has no such host")?);
         let [home, config, log, disk] = ["", "node.toml", "daemon.log", "disk"].map(|file| self.file(&name, file));
         fs::create_dir(&home).and_then(|()| open_to_all(Path::new(&home)))?;
         let mut keys = json!({

@@ -332,6 +332,9 @@ pub struct JoinRequest {
     /// Whether the host joins as an edge. The token must be of the same kind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub edge: bool,
+    /// Whether the host joins as the witness. The token must be of the same kind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }
 
 /// The identity, certificates and peers that a joining node receives.

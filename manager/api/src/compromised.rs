@@ -16,10 +16,10 @@ const LISTED_MAX: usize = 5;
 /// Finds the node to lock out, by name or id. It may have been removed long ago.
 pub(crate) fn find(record: &Record, asked: &str) -> Result<NodeId, Problem> {
     record.find_present_or_removed(asked).ok_or_else(|| {
-        if record.is_or_was_edge(asked) {
+        if record.is_or_was_edge(asked) || record.find_witness(asked).is_some() {
             let why = format!(
-                "{asked} is the name of an edge, which holds no secret and needs no lock-out; `pgstead node remove {asked}` shuts an \
-                 edge out at once"
+                "{asked} is the name of an edge or a witness, which holds no secret and needs no lock-out; `pgstead node remove \
+                 {asked}` shuts it out at once"
             );
             return Problem::new(Code::Conflict, why);
         }

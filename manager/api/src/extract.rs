@@ -205,8 +205,19 @@ pub(crate) fn find_node<'a>(record: &'a Record, asked: &str) -> Result<&'a NodeR
             let why = format!("{} is an edge, which holds no members; expected a full node", edge.name);
             Problem::new(Code::NotFound, why)
         }
-        None => Problem::not_found("node", asked),
+        None => match record.find_witness(asked) {
+            Some(witness) => {
+                let why = format!("{} is the witness, which holds no members; expected a full node", witness.name);
+                Problem::new(Code::NotFound, why)
+            }
+            None => Problem::not_found("node", asked),
+        },
     })
+}
+
+/// Like [`find_node`], and also finds the witness.
+pub(crate) fn find_node_or_witness(record: &Record, asked: &str) -> Result<NodeRecord, Problem> {
+    record.find_witness(asked).map_or_else(|| find_node(record, asked).cloned(), Ok)
 }
 
 /// The member of `cluster` of that name or id.

@@ -48,6 +48,13 @@ pub trait NetworkService: Send + Sync {
         by: pgstead_types::AccessTokenId,
     ) -> Result<crate::backend_answers::join_token::NewJoinToken, Rejected>;
 
+    /// Makes a join token that admits only a witness.
+    async fn create_witness_token(
+        &self,
+        ttl: std::time::Duration,
+        by: pgstead_types::AccessTokenId,
+    ) -> Result<crate::backend_answers::join_token::NewJoinToken, Rejected>;
+
     /// The edge's last ping at this node.
     fn observe_edge(&self, edge: pgstead_types::NodeId) -> Option<pgstead_types::network::edges::EdgeSeen>;
 }

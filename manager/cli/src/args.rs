@@ -280,6 +280,9 @@ pub enum TokenCommands {
         /// Admit the host as an edge, which runs only a gateway and holds no secret of a cluster
         #[arg(long)]
         edge: bool,
+        /// Admit the host as the witness of two sites. It only votes, and can read no secret
+        #[arg(long, conflicts_with = "edge")]
+        witness: bool,
     },
     /// List the join tokens that a host can still use
     List,

@@ -119,12 +119,19 @@ impl Backend for NodeBackend {
         }
         observations.members = members.into_iter().collect();
         observations.findings.extend(view.findings.values().flatten().cloned());
-        for node in raft_membership::not_voting(&record, &self.consensus.membership().voters) {
-            let is_reachable = observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
-            let finding = record.nodes.get(&node).map(|node| match is_reachable {
-                true => raft_membership::catching_up(node),
-                false => raft_membership::absent(&record, node),
-            });
+        let voters = self.consensus.membership().voters;
+        let reachable =
+            voters.iter().copied().filter(|id| observations.nodes.get(id).is_some_and(|seen| seen.reachable));
+        let witness = self.reachability.witness.observe(&record, &self.peers, &reachable.collect());
+        if let Some((id, seen, finding)) = witness {
+            observations.nodes.insert(id, seen);
+            observations.findings.extend(finding);
+        }
+        for node in raft_membership::not_voting(&record, &voters) {
+            let finding = match observations.nodes.get(&node).is_some_and(|seen| seen.reachable) {
+                true => record.node_or_witness(node).map(|node| raft_membership::catching_up(&node)),
+                false => record.nodes.get(&node).map(|node| raft_membership::absent(&record, node)),
+            };
             observations.findings.extend(finding);
         }
         let found = [

@@ -40,6 +40,7 @@ mod storage;
 mod tasks;
 mod usage;
 mod webhooks;
+mod witness;
 mod workers;
 
 use anyhow::Context;
@@ -47,7 +48,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use host::saved_settings::SavedSettings;
 use host::{command, config};
 use local_commands::{
-    backup, init_and_join, inject_fault, join_edge, make_pool, man_pages, recover_access, recover_quorum,
+    backup, init_and_join, inject_fault, join_edge, join_witness, make_pool, man_pages, recover_access, recover_quorum,
 };
 use network::join_token::{Admits, parse_token};
 use network::{address_check, tls};
@@ -402,6 +403,7 @@ fn join(args: &ConfigArgs, token: String, output: Output) -> anyhow::Result<()> 
             ("node", runtime.block_on(init_and_join::join(&config::NodeConfig::load(&args.config)?, &token))?)
         }
         Admits::Edge => ("edge", runtime.block_on(join_edge::join(&config, &token))?),
+        Admits::Witness => ("witness", runtime.block_on(join_witness::join(&config, &token))?),
     };
     if output == Output::Json {
         print_outcome(outcome, kind);
@@ -425,6 +427,11 @@ fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
         tls::install_provider();
         log_to_stderr();
         return tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(edge::run(config));
+    }
+    if host::files::Layout::new(&config.data_dir).witness_identity().exists() {
+        tls::install_provider();
+        log_to_stderr();
+        return tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(witness::run(config));
     }
     let config = config::NodeConfig::load(&args.config)?;
     let mut directory = std::path::absolute(&args.config)?;

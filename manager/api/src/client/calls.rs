@@ -94,7 +94,7 @@ impl Client {
         self.get(&format!("/v1/placement?{}", asked.join("&"))).await
     }
     pub async fn create_token(&self, ttl: Option<String>) -> Result<TokenView, ClientError> {
-        self.post("/v1/tokens", &NewToken { ttl, edge: false }, None).await
+        self.post("/v1/tokens", &NewToken { ttl, ..NewToken::default() }, None).await
     }
     pub async fn clusters(&self) -> Result<Vec<ClusterSummary>, ClientError> {
         self.all("/v1/clusters").await

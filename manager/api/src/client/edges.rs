@@ -1,4 +1,4 @@
-//! The client's calls for edges.
+//! The client's calls for edges and the witness.
 
 use super::{Ask, Client, ClientError};
 use crate::percent::encode;
@@ -9,7 +9,10 @@ use http::Method;
 
 impl Client {
     pub async fn create_edge_token(&self, ttl: Option<String>) -> Result<TokenView, ClientError> {
-        self.post("/v1/tokens", &NewToken { ttl, edge: true }, None).await
+        self.post("/v1/tokens", &NewToken { ttl, edge: true, witness: false }, None).await
+    }
+    pub async fn create_witness_token(&self, ttl: Option<String>) -> Result<TokenView, ClientError> {
+        self.post("/v1/tokens", &NewToken { ttl, edge: false, witness: true }, None).await
     }
     /// A deployment of an older version has none.
     pub async fn edges(&self) -> Result<Vec<EdgeView>, ClientError> {

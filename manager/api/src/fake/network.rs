@@ -61,6 +61,15 @@ impl NetworkService for Fake {
         Ok(crate::backend::NewJoinToken { token, ..self.create_join_token(ttl, by).await? })
     }
 
+    async fn create_witness_token(
+        &self,
+        ttl: std::time::Duration,
+        by: pgstead_types::AccessTokenId,
+    ) -> Result<crate::backend::NewJoinToken, Rejected> {
+        let token = pgstead_types::Secret::new("join-me-as-witness");
+        Ok(crate::backend::NewJoinToken { token, ..self.create_join_token(ttl, by).await? })
+    }
+
     fn observe_edge(&self, edge: pgstead_types::NodeId) -> Option<pgstead_types::network::edges::EdgeSeen> {
         self.state().edges.get(&edge).cloned()
     }

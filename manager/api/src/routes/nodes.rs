@@ -4,7 +4,7 @@ use super::Look;
 use crate::app::App;
 use crate::audit::context::will_answer;
 use crate::caller::Caller;
-use crate::extract::{Asked, Body, Params, find_node};
+use crate::extract::{Asked, Body, Params, find_node, find_node_or_witness};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
 use crate::routing::route;
@@ -17,7 +17,7 @@ use pgstead_types::WallTime;
 use pgstead_types::record::{Command, NodeRecord};
 use serde::{Deserialize, Serialize};
 
-/// All nodes.
+/// All nodes, and the witness.
 #[route(get, path = "/v1/nodes", tag = "nodes", operation_id = "listNodes", params(PageParams), responses(
     (status = 200, body = Page<NodeView>),
 ))]
@@ -27,8 +27,10 @@ async fn list(
     Params(page): Params<PageParams>,
 ) -> Result<Json<Page<NodeView>>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
-    let all = look.record.nodes.iter().map(|(id, node)| (*id, node));
-    cut(&page, all, |node| view_for(&caller, &look, node)).map(Json)
+    let witness = look.record.witness_node();
+    let mut all = Vec::from_iter(look.record.nodes.values().chain(witness.as_ref()).map(|node| (node.id, node)));
+    all.sort_unstable_by_key(|(id, _)| *id);
+    cut(&page, all.iter().copied(), |node| view_for(&caller, &look, node)).map(Json)
 }
 
 /// One node, by name or id.
@@ -38,7 +40,7 @@ async fn list(
 ))]
 async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<NodeView>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
-    Ok(Json(view_for(&caller, &look, find_node(&look.record, &asked)?)))
+    Ok(Json(view_for(&caller, &look, &find_node_or_witness(&look.record, &asked)?)))
 }
 
 /// A node without the members that are outside the caller's scope.
@@ -77,13 +79,13 @@ async fn set_service(
     Ok(Json(NodeView::new(&look.world(), find_node(&look.record, &node.to_string())?)))
 }
 
-/// Removes a node that holds no members. It cannot rejoin under its old id.
+/// Removes a node that holds no members, or the witness. It cannot rejoin under its old id.
 #[route(delete, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "removeNode",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "Removed"),
 ))]
 async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
-    let node = find_node(&app.record(), &asked)?.id;
+    let node = find_node_or_witness(&app.record(), &asked)?.id;
     app.remove_node(node).await?;
     Ok(StatusCode::NO_CONTENT)
 }

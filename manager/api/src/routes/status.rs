@@ -191,6 +191,6 @@ async fn findings(
 fn find_host(record: &Record, asked: &str) -> Result<NodeId, Problem> {
     match record.find_edge(asked) {
         Some((id, _)) => Ok(id),
-        None => find_node(record, asked).map(|node| node.id),
+        None => crate::extract::find_node_or_witness(record, asked).map(|node| node.id),
     }
 }

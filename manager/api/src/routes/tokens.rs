@@ -30,6 +30,9 @@ pub struct NewToken {
     /// The token admits an edge, which runs only a gateway, and no full node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub edge: bool,
+    /// The token admits the witness, which only votes, and no full node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }
 
 /// Creates a join token for one host.
@@ -52,9 +55,13 @@ async fn create(
     let own_end = app.record().tokens.by_id.get(&caller.token).and_then(|own| own.expires_at);
     let left = own_end.map(|end| Duration::from_millis(u64::try_from(end.0 - WallTime::now().0).unwrap_or(0)));
     let ttl = left.map_or(ttl, |left| ttl.min(left));
-    let made = match asked.edge {
-        true => app.network().create_edge_token(ttl, caller.token).await?,
-        false => app.create_join_token(ttl, caller.token).await?,
+    let made = match (asked.edge, asked.witness) {
+        (true, true) => {
+            return Err(Problem::new(Code::Invalid, "edge and witness exclude each other; set one of them"));
+        }
+        (true, false) => app.network().create_edge_token(ttl, caller.token).await?,
+        (false, true) => app.network().create_witness_token(ttl, caller.token).await?,
+        (false, false) => app.create_join_token(ttl, caller.token).await?,
     };
     let token = made.token.expose().to_string();
     Ok((StatusCode::CREATED, Json(TokenView { id: made.id, token, expires_at: made.expires_at.to_string() })))

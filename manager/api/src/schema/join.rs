@@ -25,6 +25,9 @@ pub struct JoinRequestSchema {
     /// Join as an edge, with a token that was made for one. An edge that joins again changes its name, address and region.
     #[serde(default)]
     edge: bool,
+    /// Join as the witness, with a token that was made for one.
+    #[serde(default)]
+    witness: bool,
 }
 
 /// The response to a join request. Mirrors `JoinAnswer`.
@@ -36,7 +39,7 @@ pub struct JoinAnswerSchema {
     #[schema(format = "uuid")]
     deployment: String,
     ca_pem: String,
-    /// Empty for an edge.
+    /// Empty for an edge and a witness.
     cert_pem: String,
     peers: Vec<PeerSchema>,
     /// The recovery that the Raft group came from, if any.

@@ -131,6 +131,9 @@ pub struct JoinTokenView {
     /// It admits an edge, and no full node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub edge: bool,
+    /// It admits the witness, and no full node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }
 
 impl JoinTokenView {
@@ -141,10 +144,11 @@ impl JoinTokenView {
             expires_at: token.expires_at.to_string(),
             made_by,
             edge: tokens.for_edges.contains(&token.id),
+            witness: tokens.for_witness.contains(&token.id),
         }
     }
 }
 
 pub(crate) fn node_named(record: &Record, id: NodeId) -> NodeRef {
-    NodeRef { id, name: record.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.clone()) }
+    NodeRef { id, name: record.node_or_witness(id).map_or_else(|| id.to_string(), |node| node.name.clone()) }
 }

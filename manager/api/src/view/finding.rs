@@ -181,10 +181,11 @@ fn sorted(world: &World<'_>, mut all: Vec<&Finding>) -> Vec<FindingView> {
 /// The finding for a zone or region that holds most voters: commits would survive its loss, but no failover could happen.
 pub(super) fn voters_too_close(world: &World<'_>, cluster: &ClusterRecord) -> Option<Finding> {
     let survive = Some(cluster.spec.survive).filter(|survive| !survive.is_host())?;
-    let places: Vec<_> = world.raft.voters.iter().filter_map(|node| world.record.place_of(*node)).collect();
+    let places: Vec<_> =
+        world.raft.voters.iter().filter_map(|node| Some(world.record.node_or_witness(*node)?.place())).collect();
     let most = *survive.sizes(&places).first().filter(|most| 2 * **most >= places.len())?;
     let text = format!(
-        "one {survive} has {most} of the {} voters, so no failover follows its loss; add a node in a third {survive}",
+        "one {survive} has {most} of the {} voters, so no failover follows its loss; add a node or a witness in a third {survive}",
         places.len()
     );
     Some(Finding::warning(FindingCode::VotersTooClose, text).on_cluster(cluster.id))

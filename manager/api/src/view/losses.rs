@@ -8,6 +8,7 @@ use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::spec::Durability;
 use pgstead_types::survival::{Host, LossEffect, Part, Spread};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// The forecast for one host, zone or region that has a member or a voter.
@@ -117,7 +118,7 @@ impl<'a> Forecaster<'a> {
             never_lead: hosts_where(ClusterRecord::is_barred),
             never_acknowledge: hosts_where(ClusterRecord::never_acknowledges),
             home: cluster.spec.leader_regions.first().cloned(),
-            hosts: involved(world, members).into_iter().map(host).collect(),
+            hosts: involved(world, members).iter().map(|node| host(node.as_ref())).collect(),
             needed: usize::from(config.sync_set.needed),
             survive: cluster.spec.survive,
             asynchronous: config.asynchronous,
@@ -166,15 +167,15 @@ impl<'a> Forecaster<'a> {
 }
 
 /// The nodes that have a member of the cluster, or a vote.
-fn involved<'a>(world: &World<'a>, members: &[MemberView]) -> Vec<&'a NodeRecord> {
+fn involved<'a>(world: &World<'a>, members: &[MemberView]) -> Vec<Cow<'a, NodeRecord>> {
     let nodes: BTreeSet<_> = members.iter().map(|member| &member.node.id).chain(&world.raft.voters).collect();
-    nodes.into_iter().filter_map(|node| world.record.nodes.get(node)).collect()
+    nodes.into_iter().filter_map(|node| world.record.node_or_witness(*node)).collect()
 }
 
 /// The forecasts for the involved nodes, their zones and their regions.
 pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> Vec<LossView> {
     let Some(forecaster) = Forecaster::of(world, cluster, members) else { return Vec::new() };
-    let areas: BTreeSet<Area> = involved(world, members).into_iter().flat_map(Area::around).collect();
+    let areas: BTreeSet<Area> = involved(world, members).iter().flat_map(|node| Area::around(node)).collect();
     let view = |area: Area| {
         let effect = forecaster.effect(&area);
         let text = match effect {

@@ -38,6 +38,9 @@ pub struct NodeView {
     /// Whether it has a vote in the Raft group. A majority of the voters must answer for anything to be recorded.
     #[serde(default)]
     pub votes: bool,
+    /// The host is the witness. It only votes, and has neither members nor an API.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     pub members: Vec<NodeMember>,
     /// `null` if the controller is unreachable.
     pub observed: Option<NodeObserved>,
@@ -208,6 +211,7 @@ impl NodeView {
             maintenance,
             controller: world.controller == Some(node.id),
             votes: world.raft.voters.contains(&node.id),
+            witness: world.record.is_witness(node.id),
             members: members
                 .map(|(cluster, member)| NodeMember { cluster: cluster_ref(cluster), member: member_ref(member) })
                 .collect(),

@@ -48,7 +48,8 @@ impl<'a> World<'a> {
 
     pub(super) fn node_ref(&self, id: NodeId) -> NodeRef {
         let of_edge = || self.record.network.edges.get(&id).map(|edge| &edge.name);
-        let name = self.record.nodes.get(&id).map(|node| &node.name).or_else(of_edge);
+        let host = self.record.node_or_witness(id);
+        let name = host.as_ref().map(|node| &node.name).or_else(of_edge);
         NodeRef { id, name: name.map_or_else(|| id.to_string(), String::clone) }
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
     let is_down =
         |node| observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code));
     let mut reachable = observed.nodes.iter().filter(|(_, seen)| seen.reachable).map(|(node, _)| *node);
-    let none_is_left = is_down(leader.node) && reachable.all(is_down);
+    let none_is_left = is_down(leader.node) && reachable.all(|node| is_down(node) || world.record.is_witness(node));
     none_is_left.then(|| "no node's gateway takes clients".to_string())
 }
 

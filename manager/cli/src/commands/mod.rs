@@ -81,12 +81,16 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Database(command) => objects::databases(command, client, screen).await,
         Commands::Role(command) => objects::roles(command, client, screen).await,
         Commands::Extension(command) => objects::extensions(command, client, screen).await,
-        Commands::Token(TokenCommands::Create { ttl, edge }) => {
+        Commands::Token(TokenCommands::Create { ttl, edge, witness }) => {
             let ttl = Some(format!("{}s", ttl.as_secs()));
-            let token = if *edge { client.create_edge_token(ttl).await? } else { client.create_token(ttl).await? };
+            let (token, kind) = match (edge, witness) {
+                (true, _) => (client.create_edge_token(ttl).await?, Some("an edge")),
+                (_, true) => (client.create_witness_token(ttl).await?, Some("the witness")),
+                _ => (client.create_token(ttl).await?, None),
+            };
             // Alone on standard output, so that `| pgstead node join --token -` takes it.
             screen.show(&token, |token, _| token.token.clone())?;
-            screen.note(&if *edge { render::about_edge_token(&token) } else { render::about_token(&token) })
+            screen.note(&kind.map_or_else(|| render::about_token(&token), |kind| render::about_token_for(kind, &token)))
         }
         Commands::Token(TokenCommands::List) => {
             screen.show(&client.join_tokens().await?, |all, width| render::join_tokens(all, width))

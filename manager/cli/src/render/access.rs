@@ -86,7 +86,11 @@ pub fn join_tokens(all: &[JoinTokenView], width: u16) -> String {
         return "no join tokens".to_string();
     }
     let row = |one: &JoinTokenView| {
-        let admits = if one.edge { "edge" } else { "node" };
+        let admits = match (one.edge, one.witness) {
+            (true, _) => "edge",
+            (_, true) => "witness",
+            _ => "node",
+        };
         vec![one.id.to_string(), one.expires_at.clone(), or_dash(one.made_by.clone()), admits.to_string()]
     };
     table(&["join token", "expires", "made by", "admits"], all.iter().map(row).collect(), width)

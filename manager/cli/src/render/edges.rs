@@ -45,9 +45,10 @@ fn state(edge: &EdgeView) -> String {
     }
 }
 
-pub fn about_edge_token(view: &TokenView) -> String {
+/// `kind` names an edge or the witness.
+pub fn about_token_for(kind: &str, view: &TokenView) -> String {
     format!(
-        "\nThis token is shown once, admits one host as an edge, and expires {}. On that host, with its node.toml written, run this \
+        "\nThis token is shown once, admits one host as {kind}, and expires {}. On that host, with its node.toml written, run this \
          and paste the token:\n  pgstead node join --token -\n",
         view.expires_at
     )

@@ -101,6 +101,7 @@ fn nodes(all: &[NodeView], width: u16) -> String {
 fn raft(node: &NodeView) -> &'static str {
     match (node.controller, node.votes) {
         (true, _) => "controller",
+        (false, true) if node.witness => "witness",
         (false, true) => "votes",
         (false, false) => "-",
     }
@@ -160,6 +161,7 @@ pub fn node(view: &NodeView, width: u16) -> String {
     facts.extend(pools(view).into_iter().map(|pool| ("pool", pool)));
     let raft = match (view.controller, view.votes) {
         (true, _) => "leads the group",
+        (false, true) if view.witness => "votes as the witness, and never leads",
         (false, true) => "votes",
         (false, false) => "has no vote",
     };

@@ -40,7 +40,7 @@ pub use certificates::{ca, certificate};
 pub use clients::{admission, clients, sessions};
 pub use cluster::{cluster, clusters, connection, connection_strings, describe_steps, members};
 pub use dns::dns;
-pub use edges::{about_edge_token, edge, edges};
+pub use edges::{about_token_for, edge, edges};
 pub use findings::findings_with_remedies;
 pub use history::{oldest_sessions, series_summary, series_values};
 pub use images::{count_nodes, image, image_gap, images};

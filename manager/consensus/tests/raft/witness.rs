@@ -31,6 +31,8 @@ struct State {
     medium: Medium,
     /// The broken lines, in both directions.
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// The runtime would swallow the panic of a task.
+    violations: Vec<String>,
     snapshots_sent: usize,
     /// The logs that the witness has handed on, and those among them with a snapshot.
     handed_on: (usize, usize),
@@ -78,8 +80,10 @@ impl World {
 
     fn at_witness(&self, rpc: &RaftRpc) -> RaftReply {
         let text = serde_json::to_string(rpc).unwrap();
-        assert!(matches!(rpc.call, RaftCall::Witness(_)) && !text.contains(MARK), "{text}");
         let mut state = self.state.lock().unwrap();
+        if !matches!(rpc.call, RaftCall::Witness(_)) || text.contains(MARK) {
+            state.violations.push(format!("the witness can read {text}"));
+        }
         state.snapshots_sent += usize::from(matches!(rpc.call, RaftCall::Witness(WitnessCall::Snapshot { .. })));
         let reply = state.witness.handle(serde_json::from_str(&text).unwrap(), self.start.elapsed()).unwrap();
         if let RaftReply::HandedOn(handed) = &reply {
@@ -92,8 +96,8 @@ impl World {
     /// Node 1 leads.
     async fn found(voters: &[u128]) -> Self {
         let medium = Medium::default();
-        let (nodes, cut, snapshots_sent, handed_on) = Default::default();
-        let state = State { nodes, witness: open_witness(&medium), medium, cut, snapshots_sent, handed_on };
+        let (nodes, cut, violations, snapshots_sent, handed_on) = Default::default();
+        let state = State { nodes, witness: open_witness(&medium), medium, cut, violations, snapshots_sent, handed_on };
         let world = Self { state: Arc::new(Mutex::new(state)), start: <SimRuntime as AsyncRuntime>::Instant::now() };
         for n in voters {
             let options = OpenOptions {
@@ -107,10 +111,12 @@ impl World {
             };
             let node = Node::open(options).await.unwrap();
             drop(SimRuntime::spawn(node.clone().serve_witness()));
-            let mut leadership = node.watch_leadership();
+            let (mut leadership, state) = (node.watch_leadership(), world.state.clone());
             drop(SimRuntime::spawn(async move {
                 while let Ok(now) = leadership.changed().await {
-                    assert_ne!(now.leader, Some(id(WITNESS)));
+                    if now.leader == Some(id(WITNESS)) {
+                        state.lock().unwrap().violations.push(format!("the witness leads term {}", now.term));
+                    }
                 }
             }));
             world.state.lock().unwrap().nodes.insert(id(*n), node);
@@ -141,8 +147,11 @@ impl World {
         }
     }
 
+    /// Also checks the invariants so far.
     fn heal(&self) {
-        self.state.lock().unwrap().cut.clear();
+        let mut state = self.state.lock().unwrap();
+        assert_eq!(state.violations, Vec::<String>::new());
+        state.cut.clear();
     }
 
     fn cut_power_of_witness(&self, seed: u64) {

@@ -148,7 +148,7 @@ fn facts(view: &NodeView, now: WallTime) -> Markup {
         dl.facts.pad {
             dt { "Address" } dd { (view.host) ", port " (view.port) }
             dt { "Raft" }
-            dd { @if view.controller { "controller" } @else if view.votes { "voter" } @else { "no vote" } }
+            dd { @if view.controller { "controller" } @else if view.witness && view.votes { "witness" } @else if view.votes { "voter" } @else { "no vote" } }
             dt { "pgstead" } dd { (version.unwrap_or("unknown")) }
             dt { "Postgres" } dd { (majors.join(", ")) }
             dt { "Joined" } dd { (units::time(&view.joined_at, now)) " UTC" }

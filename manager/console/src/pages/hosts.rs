@@ -97,7 +97,7 @@ fn host_table(nodes: &[&StatusNodeView], now: WallTime) -> Markup {
                         }
                         td { (fullest_pool(&[*node])) }
                         td { (node.region) " · " (node.zone) }
-                        td { @if node.controller { "controller" } @else if node.votes { "voter" } @else { span.muted { "no vote" } } }
+                        td { @if node.controller { "controller" } @else if node.witness && node.votes { "witness" } @else if node.votes { "voter" } @else { span.muted { "no vote" } } }
                         td.number { (node.members) }
                         td.number { (node.leaders) }
                     }

@@ -63,6 +63,9 @@ impl NodeBackend {
             _ if admits == Admits::Edge => {
                 Command::Network { at, change: NetworkChange::AddEdgeToken { id, secret_sha256, expires_at, by } }
             }
+            _ if admits == Admits::Witness => {
+                Command::Network { at, change: NetworkChange::AddWitnessToken { id, secret_sha256, expires_at, by } }
+            }
             true => Command::Access { at, change: AccessChange::AddJoinToken { id, secret_sha256, expires_at, by } },
             false => Command::AddJoinToken { at, token: JoinToken { id, secret_sha256, expires_at, used_by: None } },
         };
@@ -86,6 +89,9 @@ impl NodeBackend {
         let root = root_of(&record, &request, &key)?;
         let node = root.as_ref().map_or_else(|| NodeId::from_uuid(Uuid::now_v7()), |root| root.node);
         self.check_address(&record, node, &request).await?;
+        if request.witness {
+            return self.admit_witness(id, &root.ok_or_else(|| bad_token("for a full node"))?, request).await;
+        }
         if request.edge {
             return self.admit_edge(id, &root.ok_or_else(|| bad_token("for a full node"))?, request).await;
         }

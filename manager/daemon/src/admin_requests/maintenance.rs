@@ -50,7 +50,9 @@ impl NodeBackend {
     pub(crate) fn maintenance_warnings(&self, node: NodeId) -> Result<Vec<String>, Rejected> {
         let (record, observed) = (self.consensus.record(), self.observed_now()?);
         let hosts = Hosts { record: &record, observed: &observed, policy: &self.policy };
-        let quorum = hosts.judge_quorum(node, &self.consensus.membership().voters).unwrap_or_else(Some);
+        let quorum = hosts
+            .judge_quorum(node, &self.consensus.membership().voters, self.reachability.witness.answering(&record))
+            .unwrap_or_else(Some);
         Ok(quorum.into_iter().chain(hosts.interruptions(node)).chain(hosts.forecast(node)).collect())
     }
 
@@ -93,7 +95,11 @@ impl NodeBackend {
         }
         let seat_moves = node == self.consensus.node()
             && record.maintenance.is_away(node)
-            && hosts.judge_quorum(node, &self.consensus.membership().voters) == Ok(None);
+            && hosts.judge_quorum(
+                node,
+                &self.consensus.membership().voters,
+                self.reachability.witness.answering(&record),
+            ) == Ok(None);
         let is_pending = seat_moves || led.iter().any(|(cluster, has_other)| *has_other && cluster.may_act_unasked());
         Ok(Departure { is_busy, is_pending, leads: led.iter().map(|(cluster, _)| cluster.spec.name.clone()).collect() })
     }

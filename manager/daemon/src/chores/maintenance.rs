@@ -40,7 +40,8 @@ impl Chore for HostsAway {
 
     fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
         match record.maintenance.lock {
-            Some(_) => Hosts { record, observed, policy: &node.policy }.findings(&node.consensus.membership().voters),
+            Some(_) => Hosts { record, observed, policy: &node.policy }
+                .findings(&node.consensus.membership().voters, node.reachability.witness.answering(record)),
             None => Vec::new(),
         }
     }

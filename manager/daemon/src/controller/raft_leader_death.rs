@@ -65,7 +65,9 @@ pub async fn run(
         }
         tracing::info!(node = %closed.node, "the node that leads Raft has stopped");
         ended.note(closed.node, Tick::now());
-        let Some(turn) = turn(&consensus.membership().voters, closed.node, consensus.node()) else { continue };
+        let mut voters = consensus.membership().voters;
+        voters.retain(|voter| !consensus.record().is_witness(*voter));
+        let Some(turn) = turn(&voters, closed.node, consensus.node()) else { continue };
         tokio::time::sleep((TURN + 2 * round_trips.longest(Tick::now())) * turn).await;
         if let Err(why) = consensus.succeed(closed.node).await {
             tracing::info!(%why, "no early election");

@@ -85,6 +85,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, peers: Peers, lines: LineWa
         // and wakes this loop at once.
         let (nodes, keepers, survives) =
             (record.get().nodes.clone(), record.get().keepers.clone(), record.get().survives());
+        let had_witness = record.get().witness.is_some();
         if consensus.leadership().am_leader {
             let adjusted = adjust(&consensus, &mut choice).await.map_err(|why| why.to_string());
             // Log each reason only once, because the loop retries constantly.
@@ -112,7 +113,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, peers: Peers, lines: LineWa
             () = crate::stop_signal::stopped(&mut stop) => return,
             changed = record.wait_until(|record| {
                 record.nodes != nodes || record.keepers != keepers || record.survives() != survives
-                    || record.maintenance.is_away(me) != goes
+                    || record.maintenance.is_away(me) != goes || record.witness.is_some() != had_witness
             }) => if changed.is_err() { return },
             () = tokio::time::sleep(if settled { CHECK_EVERY } else { CHECK_SOON }) => {}
         }
@@ -138,7 +139,8 @@ pub async fn release_needed_vote(
 
 /// Transfers Raft leadership to a better node, if there is one. Returns whether a transfer was started.
 async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: &LineWatch) -> bool {
-    let voters = consensus.membership().voters;
+    let mut voters = consensus.membership().voters;
+    voters.retain(|voter| !consensus.record().is_witness(*voter));
     let Some(mut led) = leading_nodes(&consensus.record()) else { return false };
     // A host that is about to go down is a worse place than one that leads a cluster.
     let away =
@@ -173,7 +175,8 @@ async fn adjust(consensus: &Consensus<TokioRuntime>, choice: &mut KeeperChoice) 
     let record = consensus.record();
     let nodes: Vec<&NodeRecord> =
         record.nodes.values().filter(|node| record.is_keeper(node.id) && !record.is_locked_out(node.id)).collect();
-    for node in nodes {
+    let witness = record.witness_node();
+    for node in nodes.into_iter().chain(witness.as_ref()) {
         let address = RaftAddress { host: node.host.clone(), port: node.port };
         consensus.add_learner(node.id, address, CHANGE_TIMEOUT).await?;
     }
@@ -188,7 +191,9 @@ async fn adjust(consensus: &Consensus<TokioRuntime>, choice: &mut KeeperChoice) 
         tracing::info!(voters = wanted.len(), "changing the voters");
         consensus.change_voters(wanted, CHANGE_TIMEOUT).await?;
     }
-    for gone in now.learners.iter().filter(|node| !record.nodes.contains_key(*node) || !record.is_keeper(**node)) {
+    let mut gone = now.learners.clone();
+    gone.retain(|node| !(record.is_witness(*node) || (record.nodes.contains_key(node) && record.is_keeper(*node))));
+    for gone in &gone {
         consensus.remove_learner(*gone, CHANGE_TIMEOUT).await?;
     }
     Ok(())
@@ -220,7 +225,9 @@ fn possible_voters(
     let mut answering = record.clone();
     answering.nodes =
         record.nodes.values().filter(|node| record.is_keeper(node.id)).map(|node| (node.id, node.clone())).collect();
-    answering.nodes.retain(|node, _| silence(*node).is_some_and(|ago| survive.is_host() || ago < LEARNER_SILENCE_MAX));
+    answering.witness.take_if(|witness| silence(witness.id).is_none_or(|ago| ago >= LEARNER_SILENCE_MAX));
+    let is_spread = !survive.is_host() || answering.witness.is_some();
+    answering.nodes.retain(|node, _| silence(*node).is_some_and(|ago| !is_spread || ago < LEARNER_SILENCE_MAX));
     voters_to_survive(&answering, survive)
 }
 

@@ -31,6 +31,10 @@ impl Layout {
     pub fn edge_identity(&self) -> PathBuf {
         self.secrets().join("edge.json")
     }
+    /// A witness has this file instead of [`Self::identity`].
+    pub fn witness_identity(&self) -> PathBuf {
+        self.secrets().join("witness.json")
+    }
     /// The newest directory that an edge has received.
     pub fn directory(&self) -> PathBuf {
         self.root.join("directory.json")

@@ -75,6 +75,9 @@ fn existing_node(config: &NodeConfig, token: Option<&TokenBody>) -> anyhow::Resu
     if layout.edge_identity().exists() {
         return Err(refusal("that node is an edge"));
     }
+    if layout.witness_identity().exists() {
+        return Err(refusal("that node is a witness"));
+    }
     let identity: Option<NodeIdentity> =
         files::read_json(&layout.identity()).with_context(|| format!("cannot read {}", layout.identity().display()))?;
     let Some(identity) = identity else { return Ok(None) };
@@ -183,6 +186,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome
         root_pem: Some(signer.root_pem().to_string()),
         record_form: Some(FORM),
         edge: false,
+        witness: false,
     };
     let answer = ask_to_join(&body, &request).await?;
     let identity = NodeIdentity {

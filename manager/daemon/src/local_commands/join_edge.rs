@@ -19,9 +19,9 @@ use uuid::Uuid;
 /// Makes this host an edge of the deployment that the token names.
 pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome> {
     let (layout, body) = (Layout::new(&config.data_dir), parse_token(token.expose())?);
-    if layout.identity().exists() {
+    if layout.identity().exists() || layout.witness_identity().exists() {
         bail!(
-            "{} belongs to a full node, and this token is for an edge; choose another data_dir",
+            "{} belongs to a full node or a witness, and this token is for an edge; choose another data_dir",
             config.data_dir.display()
         );
     }
@@ -41,26 +41,8 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome
         Some(before) => (before.node, before.key_pem.clone()),
         None => (NodeId::from_uuid(Uuid::now_v7()), node_leaf::make_key()?),
     };
-    let signer = NodeSigner::new(id, &key_pem)?;
-    // The edge signs its own certificate. With one from the deployment's CA, it could pose as the API and collect operators' tokens.
-    let own_root = Authority { cert_pem: signer.root_pem(), key_pem: &key_pem };
-    let key = PublicKey::of_signer(&signer);
-    let cert_pem = node_leaf::sign(own_root, id, &key, &config.certified_hosts(), Lifetime::Century)?;
-    let request = JoinRequest {
-        token: token.clone(),
-        name: config.name.clone(),
-        host: config.host.clone(),
-        port: config.port,
-        region: config.region.clone(),
-        zone: config.zone.clone(),
-        postgres_majors: Vec::new(),
-        pools: Vec::new(),
-        csr_pem: node_leaf::make_request(&key_pem)?,
-        root_pem: Some(signer.root_pem().to_string()),
-        record_form: None,
-        edge: true,
-    };
-    let answer = ask_to_join(&body, &request).await?;
+    let (cert_pem, request) = self_signed_request(config, token, id, &key_pem)?;
+    let answer = ask_to_join(&body, &JoinRequest { edge: true, ..request }).await?;
     if before.is_some_and(|before| before.deployment != answer.deployment) {
         bail!(
             "this data_dir belongs to an edge of another deployment. Run `pgstead node remove {}` in the token's deployment, and join \
@@ -82,6 +64,36 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome
         );
     }
     Ok(Outcome::of(&identity, true))
+}
+
+/// The certificate and the request of an edge or a witness.
+pub(super) fn self_signed_request(
+    config: &NodeConfig,
+    token: &Secret,
+    id: NodeId,
+    key_pem: &Secret,
+) -> anyhow::Result<(String, JoinRequest)> {
+    let signer = NodeSigner::new(id, key_pem)?;
+    // The host signs its own certificate. With one from the deployment's CA, it could pose as the API and collect operators' tokens.
+    let own_root = Authority { cert_pem: signer.root_pem(), key_pem };
+    let key = PublicKey::of_signer(&signer);
+    let cert_pem = node_leaf::sign(own_root, id, &key, &config.certified_hosts(), Lifetime::Century)?;
+    let request = JoinRequest {
+        token: token.clone(),
+        name: config.name.clone(),
+        host: config.host.clone(),
+        port: config.port,
+        region: config.region.clone(),
+        zone: config.zone.clone(),
+        postgres_majors: Vec::new(),
+        pools: Vec::new(),
+        csr_pem: node_leaf::make_request(key_pem)?,
+        root_pem: Some(signer.root_pem().to_string()),
+        record_form: None,
+        edge: false,
+        witness: false,
+    };
+    Ok((cert_pem, request))
 }
 
 fn read_identity(layout: &Layout) -> anyhow::Result<Option<NodeIdentity>> {

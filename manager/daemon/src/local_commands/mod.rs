@@ -6,6 +6,7 @@ pub mod init_and_join;
 pub(crate) mod inject_fault;
 mod join_attempts;
 pub mod join_edge;
+pub mod join_witness;
 pub mod make_pool;
 pub(crate) mod man_pages;
 pub mod recover_access;

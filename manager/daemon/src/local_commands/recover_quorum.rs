@@ -147,17 +147,16 @@ fn join(
 
 fn nodes_named(record: &Record, names: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
     if names.is_empty() {
-        let known: Vec<&str> = record.nodes.values().map(|node| node.name.as_str()).collect();
+        let witness = record.witness.iter().map(|witness| witness.name.as_str());
+        let known: Vec<&str> = record.nodes.values().map(|node| node.name.as_str()).chain(witness).collect();
         bail!("name every node that is lost for good with --lost; this deployment has {}", known.join(", "));
     }
-    names
-        .iter()
-        .map(|name| record.node_named(name).map(|node| node.id).with_context(|| format!("there is no node {name:?}")))
-        .collect()
+    let find = |name: &str| record.node_named(name).map(|node| node.id).or_else(|| Some(record.find_witness(name)?.id));
+    names.iter().map(|name| find(name).with_context(|| format!("there is no node {name:?}"))).collect()
 }
 
 fn name(record: &Record, id: NodeId) -> String {
-    record.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.clone())
+    record.node_or_witness(id).map_or_else(|| id.to_string(), |node| node.name.clone())
 }
 
 fn survivors(seen: &StoreSeen, me: NodeId, lost: &BTreeSet<NodeId>) -> Vec<String> {
@@ -193,6 +192,9 @@ fn describe(config: &NodeConfig, seen: &StoreSeen, me: NodeId, lost: &BTreeSet<N
          promises, so they follow\nno leader from an older record. Data on the lost nodes is never used for a \
          cluster again.\n",
     );
+    if let Some(witness) = &record.witness {
+        text.push_str(&format!("  the witness {} is removed; join it again with an empty data_dir\n", witness.name));
+    }
     for cluster in record.clusters.values() {
         let gone: Vec<&str> = cluster
             .members

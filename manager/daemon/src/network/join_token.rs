@@ -28,6 +28,7 @@ pub enum Admits {
     #[default]
     Node,
     Edge,
+    Witness,
 }
 
 impl Admits {

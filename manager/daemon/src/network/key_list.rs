@@ -41,6 +41,9 @@ pub enum NotAPeer {
     /// It has proved the key of this edge.
     #[error("it is an edge, and may only ping and read the directory")]
     Edge(NodeId),
+    /// It has proved the witness's key.
+    #[error("it is a witness, and gets only sealed Raft messages")]
+    Witness,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +54,8 @@ struct State {
     edge_roots: BTreeMap<NodeId, String>,
     /// The keys of those roots. They are kept apart, so that an edge never counts as a node and cannot endorse one.
     edges: BTreeMap<NodeId, PublicKey>,
+    /// The witness is kept apart for the same reason.
+    witness: Option<(NodeId, PublicKey)>,
     /// The end of each provisional cut.
     cut_until: BTreeMap<NodeId, Tick>,
 }
@@ -135,6 +140,16 @@ impl KeyList {
         });
     }
 
+    /// Replaces the witness and its root.
+    pub fn set_witness(&self, witness: Option<(NodeId, &str)>) {
+        let witness = witness.and_then(|(id, root)| Some((id, PublicKey::of_pem(root).ok()?)));
+        self.state.send_if_modified(|state| {
+            let changed = state.witness != witness;
+            state.witness = witness;
+            changed
+        });
+    }
+
     /// Closes the connections from and to a node, and refuses new ones for a time. Unlike a removal, this is not saved and ends by itself.
     /// A later call replaces the time, so `Duration::ZERO` ends the cut.
     pub fn cut_for(&self, node: NodeId, duration: Duration) {
@@ -190,6 +205,9 @@ impl State {
         self.check_id(presented.node)?;
         if let Some(key) = self.edges.get(&presented.node) {
             return Err(if *key == presented.key { NotAPeer::Edge(presented.node) } else { NotAPeer::OtherKey });
+        }
+        if let Some((_, key)) = self.witness.as_ref().filter(|(id, _)| *id == presented.node) {
+            return Err(if *key == presented.key { NotAPeer::Witness } else { NotAPeer::OtherKey });
         }
         match self.keys.get(&presented.node) {
             Some(key) if *key == presented.key => Ok(Proof::Listed),

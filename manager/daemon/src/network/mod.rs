@@ -19,3 +19,4 @@ pub mod reachability;
 pub mod round_trips;
 pub mod server;
 pub mod tls;
+pub mod witness;

@@ -111,6 +111,7 @@ impl OwnTrust {
         self.peers
             .keys()
             .set_edges(record.network.edges.iter().map(|(id, edge)| (*id, edge.root_pem.clone())).collect());
+        self.peers.keys().set_witness(record.witness.as_ref().map(|witness| (witness.id, witness.root_pem.as_str())));
         let certified = self.ensure_certificate(record);
         let saved = self.save_keys();
         let is_loaded = matches!((&certified, &saved), (Ok(true), Ok(())));

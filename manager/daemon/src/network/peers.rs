@@ -67,6 +67,8 @@ pub enum Lane {
     Ping,
     /// The pings that show whether a line carries full packets.
     LargePing,
+    /// Sealed Raft messages and greetings. Only the witness is accepted on this lane, and it is accepted on no other.
+    Witness,
 }
 
 /// The host and port of a node's daemon.
@@ -240,7 +242,7 @@ impl Peers {
             Ok(answer) => answer,
             Err(_) => Err(PeerError::Timeout(timeout)),
         };
-        if lane == Lane::Raft {
+        if matches!(lane, Lane::Raft | Lane::Witness) {
             self.note_raft_error(to.node, answer.as_ref().err());
         }
         answer
@@ -372,8 +374,8 @@ impl Peers {
     fn is_usable(&self, link: &Link, lane: Lane) -> bool {
         !link.sender.is_closed()
             && match self.keys.check(&link.presented) {
-                Ok(_) => true,
-                Err(why) => why == NotAPeer::Removed && lane == Lane::Raft,
+                Ok(_) => lane != Lane::Witness,
+                Err(why) => matches!((why, lane), (NotAPeer::Removed, Lane::Raft) | (NotAPeer::Witness, Lane::Witness)),
             }
     }
 
@@ -426,7 +428,13 @@ impl Peers {
             if presented.node != to.node {
                 return Err(format!("node {} answers there instead of node {}", presented.node, to.node));
             }
-            let proof = self.keys.check(&presented).map_err(|why| refused(to.node, why))?;
+            let verdict = self.keys.check(&presented);
+            match (verdict, lane) {
+                (Err(NotAPeer::Witness), Lane::Witness) => {}
+                (Ok(_), Lane::Witness) => return Err(format!("node {} is no witness", to.node)),
+                (Ok(_), _) => {}
+                (Err(why), _) => return Err(refused(to.node, why)),
+            }
             let presented = Arc::new(presented);
             let mut handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
             if lane == Lane::Forward {
@@ -436,7 +444,7 @@ impl Peers {
                     .keep_alive_timeout(FORWARD_PING_TIMEOUT);
             }
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
-            tasks::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), proof));
+            tasks::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), verdict));
             Ok(Link { sender, presented })
         };
         let limit = self.with_round_trips(CONNECT_TIMEOUT, 2, to.node);
@@ -457,10 +465,10 @@ async fn keep_while_accepted(
     socket: OwnedFd,
     keys: KeyList,
     presented: Arc<Presented>,
-    proof: Proof,
+    verdict: Result<Proof, NotAPeer>,
 ) {
     let is_refused = async {
-        keys.verdict_changed(&presented, Ok(proof)).await;
+        keys.verdict_changed(&presented, verdict).await;
         tokio::time::sleep(keys.time_to_finish(presented.node)).await;
     };
     tokio::select! {

@@ -4,6 +4,7 @@
 
 use super::lines::{LineWatch, RaftRole};
 use super::peers::{PeerAddress, Peers};
+use super::witness::WitnessWatch;
 use futures::future::join_all;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::Record;
@@ -26,7 +27,10 @@ const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 /// The latest result of the reachability check. Clones share it.
 #[derive(Clone, Default)]
-pub struct Reachability(Arc<Mutex<Seen>>);
+pub struct Reachability {
+    seen: Arc<Mutex<Seen>>,
+    pub witness: WitnessWatch,
+}
 
 #[derive(Clone, Default)]
 struct Seen {
@@ -55,7 +59,7 @@ impl Reachability {
         self.seen(|seen| seen.controller_lost = no_quorum);
     }
     fn seen<T>(&self, of: impl FnOnce(&mut Seen) -> T) -> T {
-        of(&mut self.0.lock().expect("nothing panics while it holds what was seen"))
+        of(&mut self.seen.lock().expect("nothing panics while it holds what was seen"))
     }
 
     pub async fn run(
@@ -73,8 +77,11 @@ impl Reachability {
                 false => self.check_as_follower(&consensus, &peers, &lines, &record, &mut silence).await,
             }
             let is_led = silence.of_controller.is_none() && self.no_quorum().is_none();
+            let voters = consensus.membership().voters;
+            let has_witness = record.witness.as_ref().is_some_and(|witness| voters.contains(&witness.id));
             lines.set_raft(RaftRole {
-                voters: consensus.membership().voters,
+                misses_witness: has_witness && self.witness.answering(&record).is_none(),
+                voters,
                 controller: consensus.leadership().leader.filter(|_| is_led),
                 misses_controller: silence.of_controller.is_some_and(|since| Tick::now().since(since) >= MISSED_AFTER),
             });
@@ -100,7 +107,8 @@ impl Reachability {
             record
                 .nodes
                 .keys()
-                .filter(|node| **node != me && record.is_keeper(**node) && !record.is_locked_out(**node)),
+                .filter(|node| **node != me && record.is_keeper(**node) && !record.is_locked_out(**node))
+                .chain(record.witness.as_ref().map(|witness| &witness.id)),
             answers,
             now,
         );
@@ -110,7 +118,9 @@ impl Reachability {
         for (node, why) in unreached.iter().filter(|(node, _)| !before.contains_key(*node)) {
             tracing::warn!(node = %name(record, *node), %why, "a node cannot be reached");
         }
-        for node in before.keys().filter(|node| !unreached.contains_key(*node) && record.nodes.contains_key(*node)) {
+        for node in
+            before.keys().filter(|node| !unreached.contains_key(*node) && record.node_or_witness(**node).is_some())
+        {
             tracing::info!(node = %name(record, *node), "a node can be reached again");
         }
         let membership = consensus.membership();
@@ -153,7 +163,8 @@ impl Reachability {
         }
         silence.probed = Some(now);
         let membership = consensus.membership();
-        let silent = silent_of(consensus.node(), peers, record, &membership.voters).await;
+        let mut silent = silent_of(consensus.node(), peers, record, &membership.voters).await;
+        silent.retain(|voter| Some(*voter) != self.witness.answering(record));
         let lost = match membership.has_quorum_without(&silent) {
             false => no_quorum(record, &membership.voters, &silent),
             true => {
@@ -212,7 +223,7 @@ async fn silent_of(me: NodeId, peers: &Peers, record: &Record, voters: &BTreeSet
 }
 
 fn name(record: &Record, node: NodeId) -> String {
-    record.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.clone())
+    record.node_or_witness(node).map_or_else(|| node.to_string(), |node| node.name.clone())
 }
 
 fn no_quorum(record: &Record, voters: &BTreeSet<NodeId>, silent: &BTreeSet<NodeId>) -> String {

@@ -5,12 +5,12 @@ use crate::controller::certificates;
 use crate::host::identity::Founding;
 use crate::host::{files, identity};
 use crate::network::peers::Peers;
-use crate::network::raft_transport::RaftTransport;
+use crate::network::raft_transport::{RaftTransport, raft_timing};
 use crate::tasks;
 use anyhow::{Context, bail};
 use backon::{ExponentialBuilder, Retryable};
 use pgstead_consensus::{
-    Consensus, Flush, LogPolicy, OpenOptions, ProposeError, RaftAddress, RecoveryError, StoreAt, Timing, TokioRuntime,
+    Consensus, Flush, LogPolicy, OpenOptions, ProposeError, RaftAddress, RecoveryError, StoreAt, TokioRuntime,
     start_anew,
 };
 use pgstead_types::WallTime;
@@ -47,12 +47,7 @@ pub async fn open(host: &LocalHost, peers: Peers) -> anyhow::Result<Consensus<To
         store: StoreAt::File(file),
         flush: Flush::WriterThread,
         transport: Arc::new(RaftTransport { peers }),
-        timing: Timing {
-            heartbeat: Duration::from_millis(config.timing.raft_heartbeat_ms),
-            election_min: Duration::from_millis(config.timing.raft_election_ms_min),
-            election_max: Duration::from_millis(config.timing.raft_election_ms_max),
-            round_trip_max: config.timing.round_trip_max(),
-        },
+        timing: raft_timing(&config.timing),
         log: LogPolicy::default(),
     };
     let consensus = Consensus::open(options).await.context("cannot open the record")?;

@@ -285,6 +285,7 @@ impl<'a> Services<'a> {
             self.lines.clone(),
             stop.clone(),
         ));
+        tasks::spawn(self.reachability.witness.clone().run(self.consensus.clone(), self.peers.clone(), stop.clone()));
         tasks::spawn(own_directory::follow(self.consensus.clone(), self.lines.clone(), stop.clone()));
         tasks::spawn(self.lines.clone().run(stop.clone()));
     }

@@ -48,6 +48,7 @@ impl Identity {
             root_pem: Some(root.self_signed(&key)?.pem()),
             record_form: Some(pgstead_types::record::FORM),
             edge: false,
+            witness: false,
         };
         let answer = client.join(&request).await?;
         let mut roots = RootCertStore::empty();

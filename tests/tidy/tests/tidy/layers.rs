@@ -40,7 +40,7 @@ const DAEMON: &[&[&str]] = &[
     &["admin_requests"],
     &["workers", "chores"],
     &["backend", "internal_routes"],
-    &["node", "edge", "local_commands"],
+    &["node", "edge", "witness", "local_commands"],
 ];
 
 fn imports_of(folder: &Path) -> Imports {

@@ -103,6 +103,9 @@ pub struct StatusNodeView {
     pub zone: String,
     pub service: NodeServiceView,
     pub votes: bool,
+    /// The host is the witness.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     pub controller: bool,
     /// `null` if unknown.
     pub reachable: Option<bool>,

@@ -44,11 +44,12 @@ pub(super) struct Forecasts {
 
 impl Forecasts {
     pub(super) fn new(world: &World<'_>) -> Self {
-        let areas: BTreeSet<Area> = world.record.nodes.values().flat_map(Area::around).collect();
+        let witness = world.record.witness_node();
+        let hosts = || world.record.nodes.values().chain(witness.as_ref());
+        let areas: BTreeSet<Area> = hosts().flat_map(Area::around).collect();
         let areas = Vec::from_iter(areas);
         let indexes = |node: &NodeRecord| Area::around(node).map(|area| areas.partition_point(|other| *other < area));
-        let of_node: BTreeMap<NodeId, [usize; 3]> =
-            world.record.nodes.values().map(|node| (node.id, indexes(node))).collect();
+        let of_node: BTreeMap<NodeId, [usize; 3]> = hosts().map(|node| (node.id, indexes(node))).collect();
         let reachable = of_node.iter().filter(|(node, _)| world.is_reachable(**node) != Some(false));
         let alive: BTreeSet<usize> = reachable.flat_map(|(_, areas)| *areas).collect();
         let forecast = |(index, area)| Forecast { is_alive: alive.contains(&index), ..Forecast::new(world, area) };
@@ -126,8 +127,12 @@ impl Hit {
 
 impl Forecast {
     fn new(world: &World<'_>, area: Area) -> Self {
-        let left =
-            world.raft.voters.iter().filter_map(|voter| world.record.nodes.get(voter)).filter(|node| !area.has(node));
+        let left = world
+            .raft
+            .voters
+            .iter()
+            .filter_map(|voter| world.record.node_or_witness(*voter))
+            .filter(|node| !area.has(node));
         let left = left.filter(|node| world.is_reachable(node.id) == Some(true)).count();
         let loses_quorum = world.observed.map(|_| 2 * left <= world.raft.voters.len());
         Self { area, is_alive: true, loses_quorum, hits: Vec::new() }

@@ -31,7 +31,8 @@ pub(super) fn survey(world: &World<'_>) -> Vec<Surveyed> {
             members.entry(member.node).or_default().push((cluster.id, cluster.leadership.leader() == Some(member.id)));
         }
     }
-    let mut nodes: Vec<&NodeRecord> = world.record.nodes.values().collect();
+    let witness = world.record.witness_node();
+    let mut nodes: Vec<&NodeRecord> = world.record.nodes.values().chain(witness.as_ref()).collect();
     nodes.sort_by_key(|node| (&node.region, &node.zone, &node.name));
     let surveyed = |node: &NodeRecord| {
         let lost = if world.is_reachable(node.id) == Some(false) { prospects(world, node.id) } else { Vec::new() };
@@ -88,6 +89,7 @@ fn view(world: &World<'_>, node: &NodeRecord, lost: &[LostMember<'_>]) -> Status
         zone: node.zone.clone(),
         service: node.service.into(),
         votes: world.raft.voters.contains(&node.id),
+        witness: world.record.is_witness(node.id),
         controller: world.controller == Some(node.id),
         reachable: world.is_reachable(node.id),
         unreachable_since: unreachable_since(world, node.id).map(|since| since.to_string()),

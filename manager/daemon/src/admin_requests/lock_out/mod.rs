@@ -81,7 +81,8 @@ impl NodeBackend {
         let resolved = join_all(others.iter().map(|other| address_check::resolve(&other.host)));
         let (answers, of_others) = join(answers, resolved).await;
         let answering = others.iter().zip(answers).filter(|(other, answers)| *answers || other.id == me);
-        let answering: BTreeSet<NodeId> = answering.map(|(other, _)| other.id).collect();
+        let witness = self.reachability.witness.answering(&record);
+        let answering: BTreeSet<NodeId> = answering.map(|(other, _)| other.id).chain(witness).collect();
         let own = match record.nodes.get(&node) {
             Some(held) => address_check::resolve(&held.host).await,
             None => Vec::new(),

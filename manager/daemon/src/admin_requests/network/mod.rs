@@ -81,6 +81,14 @@ impl NetworkService for NodeBackend {
         self.new_join_token(ttl, by, crate::network::join_token::Admits::Edge).await
     }
 
+    async fn create_witness_token(
+        &self,
+        ttl: std::time::Duration,
+        by: pgstead_types::AccessTokenId,
+    ) -> Result<pgstead_api::backend::NewJoinToken, Rejected> {
+        self.new_join_token(ttl, by, crate::network::join_token::Admits::Witness).await
+    }
+
     fn observe_edge(&self, edge: pgstead_types::NodeId) -> Option<pgstead_types::network::edges::EdgeSeen> {
         self.lines.edge_seen(edge)
     }

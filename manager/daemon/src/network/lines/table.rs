@@ -216,7 +216,7 @@ impl Table {
             peers: matrix.get(&self.me).into_iter().flatten().map(peer_line).collect(),
             unhealthy_gateways: self.unhealthy_gateways(now),
             region_round_trips_us: self.region_round_trips(&matrix),
-            misses_most_voters: 2 * missed > voters.len(),
+            misses_most_voters: 2 * (missed + usize::from(self.raft.misses_witness)) > voters.len(),
         }
     }
 

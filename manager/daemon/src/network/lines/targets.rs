@@ -17,6 +17,8 @@ pub struct RaftRole {
     pub controller: Option<NodeId>,
     /// Whether this node has heard no controller for over a second. It then needs its peers for routes and requests.
     pub misses_controller: bool,
+    /// Whether one of the voters is a witness that does not answer this node. A witness is not pinged.
+    pub misses_witness: bool,
 }
 
 /// Whether the deployment needs its lines measured all the time.

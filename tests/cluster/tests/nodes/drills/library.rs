@@ -114,6 +114,7 @@ library! {
     control_plane_lost: |verdict| verdict["findings"]["no_quorum"].is_string(),
     zone_lost: loses_two_hosts,
     region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
+    site_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
     line_cut: |verdict| takes_detour(verdict) && has_real_delay(verdict, 40),
     region_flapping: leaves_home_once,
     address_moves: |verdict| verdict["timeline"]["faults"][0]["nodes"] != verdict["timeline"]["faults"][1]["nodes"],

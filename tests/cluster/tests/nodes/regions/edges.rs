@@ -30,7 +30,7 @@ fn edit_config(bed: &Bed, number: usize, edit: impl FnOnce(String) -> String) ->
 }
 
 /// Takes away everything that only Postgres needs.
-fn configure_as_edge(bed: &Bed, number: usize) -> anyhow::Result<()> {
+pub(super) fn configure_as_edge(bed: &Bed, number: usize) -> anyhow::Result<()> {
     edit_config(bed, number, |text| text.replace("run_as = \"postgres\"", "postgres_bin = [\"/nonexistent\"]"))
 }
 
@@ -88,7 +88,7 @@ async fn wait_for_answer(bed: &Bed, wan: &Wan, edge: usize, path: &str, text: &s
 }
 
 /// The contents of all files below a directory.
-fn text_below(directory: &Path) -> String {
+pub(super) fn text_below(directory: &Path) -> String {
     let of = |entry: fs::DirEntry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => text_below(&entry.path()),
         Ok(kind) if kind.is_file() => String::from_utf8_lossy(&fs::read(entry.path()).unwrap_or_default()).into_owned(),
@@ -131,8 +131,14 @@ fn certificate_of(bed: &Bed, edge: usize) -> anyhow::Result<ClientCertificate> {
     Ok(ClientCertificate { cert_pem: text("cert_pem")?, key_pem: text("key_pem")? })
 }
 
-/// Takes the routes from the daemon's source, so that a new route is checked too.
-async fn check_key_opens_no_other_route(bed: &Bed, certificate: &ClientCertificate) -> anyhow::Result<()> {
+/// Checks that all routes but `expected` refuse the certificate for the reason `why`. Takes the routes from the daemon's source, so
+/// that a new route is checked too.
+pub(super) async fn check_key_opens_only(
+    bed: &Bed,
+    certificate: &ClientCertificate,
+    expected: &[&str],
+    why: &str,
+) -> anyhow::Result<()> {
     let source = text_below(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../manager/daemon/src"));
     let filled = |path: &str| {
         let fill = |part| if str::starts_with(part, '{') { "00000000-0000-0000-0000-000000000001" } else { part };
@@ -145,11 +151,11 @@ async fn check_key_opens_no_other_route(bed: &Bed, certificate: &ClientCertifica
     for path in &paths {
         let head = format!("POST {path} HTTP/1.1\r\nContent-Type: application/json");
         let answer = https::send(bed, 1, Some(certificate), &head, b"{}").await?;
-        if answer.status != 403 || !answer.text.contains("it is an edge") {
+        if answer.status != 403 || !answer.text.contains(why) {
             open.push(path.as_str());
         }
     }
-    ensure!(open == OPEN_TO_EDGES, "{open:?}");
+    ensure!(open == expected, "{open:?}");
     let answer = https::send(bed, 1, Some(certificate), "GET /v1/clusters HTTP/1.1", b"").await?;
     ensure!(answer.status == 401, "{answer:?}");
     Ok(())
@@ -194,7 +200,7 @@ fn an_edge_serves_across_a_failover_without_the_controller_and_holds_no_secret()
 
         check_disk_has_no_secret(&bed, EDGE).await?;
         let certificate = certificate_of(&bed, EDGE)?;
-        check_key_opens_no_other_route(&bed, &certificate).await?;
+        check_key_opens_only(&bed, &certificate, &OPEN_TO_EDGES, "it is an edge").await?;
 
         // An intruder would not let the edge obey its removal, so its daemon is dead. The nodes must shut it out.
         let open = session(&read_write).await?;

@@ -11,6 +11,7 @@ mod mesh;
 mod names;
 mod reads;
 mod traffic;
+mod witness;
 
 use crate::support::{Bed, LONG_LEASE, with_own_network};
 use pgstead_cluster_tests::{Setup, Wan};
