@@ -45,7 +45,7 @@ test-slow: ## Run the tests in the virtual machine, three drills, and the tests 
 
 .PHONY: test-wide
 test-wide: ## Run the further tests with real nodes that tests/wide.txt lists (PART=2/4 for the second of four parts)
-	@scripts/setup.sh build postgres test pinned patroni images
+	@scripts/setup.sh build postgres test pinned pinned-16 pinned-18 extensions patroni images
 	@PART=$(PART) scripts/test.sh wide $(LOCKED)
 
 .PHONY: test-long

@@ -217,7 +217,7 @@ for part in "${parts[@]}"; do
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite" = nonononononononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions" = nononononononononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -380,6 +380,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh
 [ ${#pinned[@]} -eq 0 ] || scripts/pinned-postgres.sh "${pinned[@]}"
+[ "$extensions" = no ] || scripts/extensions.sh
 [ "$vm" = no ] || scripts/vm-root.sh
 [ "$images" != quick ] || scripts/test-images.py
 [ "$images" != long ] || scripts/test-images.py --long

@@ -16,7 +16,7 @@ done
 run() {
     case "$1" in
     alerts) scripts/test-alerts.sh ;;
-    ignored) scripts/setup.sh build postgres test seaweedfs azurite pinned pinned-18 images vm && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
+    ignored) scripts/setup.sh build postgres test seaweedfs azurite pinned pinned-16 pinned-18 images vm && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
     isolated) scripts/setup.sh build postgres test pinned && scripts/test.sh isolated ;;
     microvm) scripts/setup.sh build postgres test faults vm && scripts/test.sh microvm ;;
     vm) make --no-print-directory vm BODIES=all ;;

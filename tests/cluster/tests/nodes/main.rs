@@ -12,6 +12,7 @@ mod cascading_standbys;
 mod checksums;
 mod cli;
 mod client_drivers;
+mod common_extensions;
 mod console;
 mod data_of_releases;
 mod drills;
