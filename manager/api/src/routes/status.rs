@@ -5,7 +5,7 @@
 use super::Look;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::extract::{Params, find_cluster, find_node};
+use crate::extract::{Params, find_cluster, find_node_or_witness};
 use crate::page::{check_limit, check_offset};
 use crate::problem::{Code, Problem};
 use crate::routing::route;
@@ -118,7 +118,10 @@ async fn status(
     let name = params.name.map(|name| name.trim().to_lowercase());
     let filter = ClusterFilter {
         name: name.as_deref(),
-        node: params.node.map(|asked| find_node(&taken.look.record, &asked).map(|node| node.id)).transpose()?,
+        node: params
+            .node
+            .map(|asked| find_node_or_witness(&taken.look.record, &asked).map(|node| node.id))
+            .transpose()?,
         project: params.project.as_deref(),
     };
     let mut view = taken.survey.status(&taken.look.world(), &caller, &filter, offset, limit);
@@ -191,6 +194,6 @@ async fn findings(
 fn find_host(record: &Record, asked: &str) -> Result<NodeId, Problem> {
     match record.find_edge(asked) {
         Some((id, _)) => Ok(id),
-        None => crate::extract::find_node_or_witness(record, asked).map(|node| node.id),
+        None => find_node_or_witness(record, asked).map(|node| node.id),
     }
 }
