@@ -112,7 +112,7 @@ enum Top {
 enum NodeCommand {
     /// Run this node's daemon in the foreground
     Run(ConfigArgs),
-    /// Make this host a node or an edge of an existing deployment, as the token says
+    /// Make this host a node, an edge or the witness of an existing deployment, as the token says
     Join {
         #[command(flatten)]
         config: ConfigArgs,
