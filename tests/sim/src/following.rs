@@ -8,7 +8,9 @@ use crate::run::{RunResult, heal, play, settle, shape};
 use crate::wal::{Wal, WalContent};
 use crate::world::{CLUSTER, World, member_id};
 use pgstead_core::SourceSeen;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, RepositorySource, Source, StandbyStep, Successor};
+use pgstead_types::record::{
+    ClusterChange, ClusterRecord, Command, Deleted, RepositorySource, Source, StandbyStep, Successor,
+};
 use pgstead_types::report::following::{FollowingSeen, SourceProblem};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Position, Timeline, WallTime};
@@ -152,6 +154,9 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
     let sealed = seal_is_final::sealed_wal(world)?;
     draw_faults(world, &mut rng)?;
     if rng.chance(30) {
+        if rng.chance(50) {
+            give_back(world, &mut rng)?;
+        }
         world.count("seals lifted");
         world.pursue(|cluster| cluster.seal.is_none(), |_, _, _| Some(StandbyStep::Unseal { why: "a test".into() }))?;
         return heal(world);
@@ -162,6 +167,41 @@ fn course(world: &mut World, mut rng: Rng) -> Result<(), String> {
     world.count("standby clusters promoted");
     draw_faults(world, &mut rng)?;
     heal(world)
+}
+
+/// The way back from an adoption deletes the sealed cluster. Its former servers take the writes, so even an undelete must not give it a primary.
+fn give_back(world: &mut World, rng: &mut Rng) -> Result<(), String> {
+    world.count("clusters given back");
+    for must_be_deleted in [true, false] {
+        draw_faults(world, rng)?;
+        for turn in 0..TURNS_MAX {
+            if world
+                .machines
+                .iter()
+                .any(|machine| machine.run.as_ref().is_some_and(|run| run.postmaster && run.is_primary()))
+            {
+                return Err("a cluster that was given back runs a primary".into());
+            }
+            let is_done = world.cluster().is_some_and(|cluster| cluster.deleted().is_some() == must_be_deleted);
+            if is_done && turn >= 100 {
+                break;
+            }
+            if turn == TURNS_MAX / 20 {
+                world.calm();
+            }
+            if let Some(revision) = world.cluster().map(|cluster| cluster.revision).filter(|_| !is_done) {
+                let (operation, at) = (world.next_operation(), WallTime(0));
+                let deleted = Deleted::new(world.next_operation(), at, Duration::from_secs(24 * 3600));
+                let change = match must_be_deleted {
+                    true => ClusterChange::DeleteForNow { operation, deleted },
+                    false => ClusterChange::Undelete { operation },
+                };
+                world.propose(Command::ChangeCluster { at, cluster: CLUSTER, revision, change });
+            }
+            world.run_for(TURN)?;
+        }
+    }
+    Ok(())
 }
 
 fn draw_faults(world: &mut World, rng: &mut Rng) -> Result<(), String> {
