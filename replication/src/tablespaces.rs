@@ -88,6 +88,10 @@ fn mount_of(directory: &Path) -> io::Result<(u64, Option<u64>)> {
     Ok((directory.metadata()?.dev(), mount))
 }
 
+fn identity_of(directory: &Path) -> Option<(u64, u64)> {
+    fs::metadata(directory).ok().map(|found| (found.dev(), found.ino()))
+}
+
 fn without_files(Tablespace { oid, location }: &Tablespace) -> String {
     format!("the tablespace with the oid {oid} has no files of this Postgres in {}", location.display())
 }
@@ -102,14 +106,16 @@ pub fn obstacles(data_dir: &Path) -> io::Result<Vec<(String, String)>> {
             continue;
         };
         let home = mount_of(data_dir)?;
-        if mount_of(location)? != home || mount_of(&location.join(name))? != home {
-            let problem = format!(
-                "the tablespace with the oid {oid} is in {}, on another file system than the data directory, and an adoption copies no data",
-                location.display()
-            );
-            let remedy = "use `pgstead cluster import`, which copies it into the volume, or move its contents to pg_default and drop it";
-            found.push((problem, remedy.to_string()));
-        }
+        let why = if mount_of(location)? != home || mount_of(&location.join(name))? != home {
+            "on another file system than the data directory, and an adoption copies no data"
+        } else if location.ancestors().any(|above| identity_of(above) == identity_of(data_dir)) {
+            "a path through the data directory, which an adoption renames"
+        } else {
+            continue;
+        };
+        let problem = format!("the tablespace with the oid {oid} is in {}, {why}", location.display());
+        let remedy = "use `pgstead cluster import`, which copies it into the volume, or move its contents to pg_default and drop it";
+        found.push((problem, remedy.to_string()));
     }
     Ok(found)
 }
@@ -230,5 +236,8 @@ mod tests {
         drop(elsewhere);
         assert!(obstacles(top.path()).unwrap()[0].0.contains("has no files"));
         assert!(fold(top.path(), &all).is_err() && is_link(&top.path().join("pg_tblspc/16384")));
+        let data_dir = top.path().join("data");
+        example(&data_dir, &data_dir.join("fast"));
+        assert!(obstacles(&data_dir).unwrap()[0].0.contains("through the data directory"));
     }
 }
