@@ -168,6 +168,10 @@ fn among_members(handlers: Handlers<Internal>) -> Handlers<Internal> {
             let instance = node.backend.instances.get(member).map_err(Declined::unavailable)?;
             instance.observe_followers().await.map_err(Declined::unavailable)
         })
+        .on(own_archive::SEGMENT, |node, call, asked| async move {
+            call.only_from(node.host_of(asked.cluster, asked.leader).and(node.host_of(asked.cluster, asked.standby)))?;
+            node.backend.instances.segment(asked.leader, &asked.segment).await.map(Raw).map_err(Declined::not_found)
+        })
         .on(own_archive::PROGRESS, |node, _, member| async move {
             let instance = node.backend.instances.get(member).map_err(Declined::unavailable)?;
             instance.archive_progress().await.map_err(Declined::unavailable)

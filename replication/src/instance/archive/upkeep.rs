@@ -5,6 +5,7 @@ use super::status_files::{self, Status, TakenOver};
 use super::take_over;
 use crate::instance::clients::session_memory::bytes_of;
 use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::wal::copy_segments::Segment;
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
@@ -14,13 +15,18 @@ use pgstead_types::{Bytes, Lsn, Position, Timeline, WallTime};
 use serde::{Deserialize, Serialize};
 use std::io;
 
+/// The most segments that a standby fetches in one round.
+const LACKING_MAX: usize = 16;
+
 /// The result of a round. Only a leader has a queue.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ArchiveSeen {
     /// `None` until a leader has started with the command.
     pub progress: Option<ArchiveProgress>,
-    /// The member has WAL that is not archived, and older than its slot. A slot cannot be moved back.
-    pub has_wal_before_slot: bool,
+    /// A standby's slot begins after the first WAL that is not archived, as after a copy or a rewind. A slot cannot be moved back.
+    pub needs_wal_before_slot: bool,
+    /// Some segments of that WAL that the standby lacks, newest first, so that its WAL never has a hole.
+    pub lacking: Vec<Segment>,
     /// The first file in the queue, and the size of the queue's segments.
     pub next: Option<String>,
     pub waiting: Bytes,
@@ -59,7 +65,7 @@ impl Instance {
         let written = self.query_briefly("ask whether Postgres archives", text).await?.pop().flatten();
         let archives = written.as_deref().and_then(timelines::timeline_of_file) == Some(timeline);
         let mut known = heard.to_vec();
-        let (mut seen, needed) = on_disk("maintain the archive's queue in", &config.pg_wal(), move || {
+        let (mut seen, history) = on_disk("maintain the archive's queue in", &config.pg_wal(), move || {
             let history = History::read(&config.pg_wal(), timeline, segment_bytes)?;
             known.extend(status_files::known_progress(&config, segment_bytes));
             let progress = history.merge(&known, WallTime::now());
@@ -67,41 +73,47 @@ impl Instance {
                 true => tend_queue(&config, &history, progress)?,
                 false => ArchiveSeen { progress, ..ArchiveSeen::default() },
             };
-            let Some(progress) = seen.progress else { return Ok((seen, None)) };
             // The caller passes the progress to the next round, so a full disk does not hide a gap.
-            if status_files::saved_progress(&config) != Some(progress)
+            if let Some(progress) = seen.progress.filter(|now| status_files::saved_progress(&config) != Some(*now))
                 && let Err(error) = status_files::save_progress(&config, progress)
             {
                 tracing::warn!(%error, "cannot save how far the archive is complete");
             }
-            let oldest = timelines::oldest_segment(&config.pg_wal(), segment_bytes)?.unwrap_or_default();
-            let first = history.first_missing(progress.complete);
-            Ok((seen, first.map(|first| oldest.max(Lsn(first * segment_bytes)))))
+            Ok((seen, history))
         })
         .await?;
-        let (slot, to) = (format!("FROM pg_replication_slots WHERE slot_name = '{SLOT}'"), needed.unwrap_or_default());
-        if seen.progress.is_some() {
-            let text = format!(
-                "SELECT pg_drop_replication_slot(slot_name) {slot} AND (wal_status = 'lost' OR restart_lsn IS NULL); \
-                 SELECT pg_create_physical_replication_slot('{SLOT}', true) WHERE NOT EXISTS (SELECT {slot}); \
-                 SELECT pg_replication_slot_advance(slot_name, '{to}') {slot} \
-                 AND restart_lsn < least('{to}', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() END); \
-                 SELECT restart_lsn {slot}"
-            );
-            match self.query_briefly("keep WAL for the archive", &text).await {
-                Ok(mut answer) => {
-                    let kept = answer.pop().flatten().and_then(|text| text.parse::<Lsn>().ok());
-                    let is_late = |(kept, needed): (Lsn, Lsn)| kept.0 / segment_bytes > needed.0 / segment_bytes;
-                    seen.has_wal_before_slot = !archives && kept.zip(needed).is_some_and(is_late);
-                }
-                // All slots may be in use. The leader's queue must be reported all the same.
-                Err(error) => {
-                    tracing::debug!(%error, "cannot maintain the archive's slot");
-                    seen.has_wal_before_slot = !archives;
-                }
-            }
+        let Some(progress) = seen.progress else { return Ok(seen) };
+        let first = history.first_missing(progress.complete);
+        let kept = self.ensure_archive_slot(Lsn(first.unwrap_or_default() * segment_bytes)).await;
+        // All slots may be in use. The leader's queue must be reported all the same.
+        let kept = kept.inspect_err(|error| tracing::debug!(%error, "cannot maintain the archive's slot")).ok();
+        let Some(first) = first.filter(|_| written.is_none()) else { return Ok(seen) };
+        let before_slot = kept.map(|kept| first..kept.0 / segment_bytes);
+        seen.needs_wal_before_slot = before_slot.as_ref().is_none_or(|numbers| !numbers.is_empty());
+        if let Some(numbers) = before_slot.filter(|numbers| !numbers.is_empty()) {
+            let pg_wal = self.config().pg_wal();
+            seen.lacking = on_disk("read", &pg_wal.clone(), move || {
+                let segments = numbers.rev().map(|number| Segment::old(history.name_of(number), number, segment_bytes));
+                Ok(segments.filter(|segment| !fs::exists(pg_wal.join(&segment.name))).take(LACKING_MAX).collect())
+            })
+            .await?;
         }
         Ok(seen)
+    }
+
+    /// Creates the slot, advances it to `needed`, and returns its position.
+    async fn ensure_archive_slot(&self, needed: Lsn) -> Result<Lsn, InstanceError> {
+        let (doing, slot) =
+            ("keep WAL for the archive", format!("FROM pg_replication_slots WHERE slot_name = '{SLOT}'"));
+        let text = format!(
+            "SELECT pg_drop_replication_slot(slot_name) {slot} AND (wal_status = 'lost' OR restart_lsn IS NULL); \
+             SELECT pg_create_physical_replication_slot('{SLOT}', true) WHERE NOT EXISTS (SELECT {slot}); \
+             SELECT pg_replication_slot_advance(slot_name, '{needed}') {slot} \
+             AND restart_lsn < least('{needed}', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() END); \
+             SELECT restart_lsn {slot}"
+        );
+        let answer = self.query_briefly(doing, &text).await?.pop().flatten().unwrap_or_default();
+        answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
     }
 
     /// Removes what a member without the command may have left, or may have got from a fork's source. It connects only to drop the slot.
@@ -159,7 +171,8 @@ fn tend_queue(config: &InstanceConfig, history: &History, known: Option<ArchiveP
     let next = waiting.iter().find(|name| name.ends_with(".history")).or(waiting.first()).cloned();
     Ok(ArchiveSeen {
         progress: Some(progress),
-        has_wal_before_slot: false,
+        needs_wal_before_slot: false,
+        lacking: Vec::new(),
         next,
         waiting: Bytes((due.len() - excess) as u64 * bytes),
         last_archived: status_files::last_archived(config),

@@ -22,6 +22,15 @@ pub struct Segment {
     pub name: String,
     begin: Lsn,
     bytes: u64,
+    /// It is older than all WAL that Postgres uses, so Postgres may run while it is installed.
+    #[serde(default)]
+    is_old: bool,
+}
+
+impl Segment {
+    pub(crate) fn old(name: String, number: u64, bytes: u64) -> Self {
+        Self { name, begin: Lsn(number * bytes), bytes, is_old: true }
+    }
 }
 
 /// The fields of a segment's first page header that identify its position and its cluster, in this machine's byte order.
@@ -51,6 +60,7 @@ impl Instance {
                 name: timelines::segment_name(upto.timeline, number, bytes),
                 begin: Lsn(number * bytes),
                 bytes,
+                is_old: false,
             })
             .collect())
     }
@@ -84,10 +94,11 @@ impl Instance {
     }
 
     /// Durably writes a fetched segment into `pg_wal`. The segment must match the local one up to `own`, the end of this member's WAL.
-    /// Postgres must be stopped.
+    /// Postgres must be stopped, unless the segment is an old one for the archive.
     pub async fn install_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
-        if self.guard_status().await?.is_some_and(|status| !status.tree_empty)
-            || !postgres_processes(&self.config())?.is_empty()
+        if !segment.is_old
+            && (self.guard_status().await?.is_some_and(|status| !status.tree_empty)
+                || !postgres_processes(&self.config())?.is_empty())
         {
             return Err(InstanceError::StillRunning);
         }

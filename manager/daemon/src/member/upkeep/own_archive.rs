@@ -2,24 +2,36 @@
 
 use crate::member::context::NodeContext;
 use crate::member::periodic::{Periodic, Turn};
-use crate::network::calls::Call;
-use crate::network::peers::PeerAddress;
-use pgstead_replication::instance::{ArchiveGap, ArchiveProgress, ArchiveSeen, archive_bound, wal_size_in};
+use crate::network::calls::{Call, Raw};
+use crate::network::peers::{Lane, PeerAddress};
+use pgstead_replication::instance::{ArchiveGap, ArchiveProgress, ArchiveSeen, Segment, archive_bound, wal_size_in};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::settings::Settings;
 use pgstead_types::spec::archive::{command_in, without_command};
-use pgstead_types::{Bytes, Finding, FindingCode, MemberId, Tick, Timeline};
+use pgstead_types::{Bytes, ClusterId, Finding, FindingCode, Lsn, MemberId, Tick, Timeline};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 pub const PROGRESS: Call<MemberId, Vec<ArchiveProgress>> = Call::new("/internal/own-archive", Duration::from_secs(2));
+/// Fetches a segment that is not archived yet, for a standby that was built after it.
+pub const SEGMENT: Call<SegmentAsked, Raw> =
+    Call::new("/internal/own-archive/segment", Duration::from_secs(10)).on(Lane::Wal).plus_round_trips(60);
 /// After a failover, the command may get the segments of this time again.
 const ROUND_EVERY: Duration = Duration::from_secs(5);
 /// Postgres tries a file three times in a row, so a single failure is not worth a finding.
 const FAILS_AFTER: Duration = Duration::from_secs(8);
 const HANGS_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Serialize, Deserialize)]
+pub struct SegmentAsked {
+    pub cluster: ClusterId,
+    pub leader: MemberId,
+    pub standby: MemberId,
+    pub segment: String,
+}
 
 #[derive(Default)]
 pub struct ArchiveWatch {
@@ -41,12 +53,13 @@ impl ArchiveWatch {
         }
         // A reload would delay a change of leader.
         if cluster.is_confirmed() && cluster.switchover.is_none() {
-            self.keeps_more = self.seen.has_wal_before_slot;
+            self.keeps_more = self.seen.needs_wal_before_slot;
         }
-        if self.keeps_more
-            && let Some(bound) = archive_bound(&settings)
-            && wal_size_in(&settings, "wal_keep_size") < Some(bound)
-        {
+        if !self.keeps_more {
+            return settings;
+        }
+        let bound = archive_bound(&settings).unwrap_or(Bytes(1 << 40));
+        if wal_size_in(&settings, "wal_keep_size") < Some(bound) {
             settings.retain(|name, _| !name.eq_ignore_ascii_case("wal_keep_size"));
             // 256 MB is pgstead's default.
             settings.insert("wal_keep_size".to_string(), format!("{}MB", (bound.0 >> 20).max(256)));
@@ -68,8 +81,10 @@ impl ArchiveWatch {
                 let (context, instance) = (context.clone(), instance.clone());
                 match has_command {
                     true => {
-                        let others = addresses_of_others(&context.consensus.record(), cluster, seen.member);
-                        self.round.start(None, tend(context, instance, others, timeline, self.seen.progress));
+                        // Without a higher `wal_keep_size`, the next restartpoint would remove the fetched segments.
+                        let round =
+                            Round { member: seen.member, timeline, own: self.seen.progress, fetches: self.keeps_more };
+                        self.round.start(None, round.run(context, instance, cluster.id));
                     }
                     false => self
                         .round
@@ -131,26 +146,63 @@ fn lacks_command_of_predecessor(context: &NodeContext, cluster: &ClusterRecord) 
     context.consensus.record().clusters.get(&source).is_some_and(was_archived)
 }
 
-fn addresses_of_others(record: &Record, cluster: &ClusterRecord, own: MemberId) -> Vec<(MemberId, PeerAddress)> {
-    let others = cluster.members.values().filter(|member| member.id != own);
-    others.filter_map(|member| Some((member.id, PeerAddress::from(record.nodes.get(&member.node)?)))).collect()
-}
-
-/// A member that does not answer is left out.
-async fn tend(
-    context: Arc<NodeContext>,
-    instance: Arc<AnyInstance>,
-    others: Vec<(MemberId, PeerAddress)>,
+struct Round {
+    member: MemberId,
     timeline: Timeline,
     own: Option<ArchiveProgress>,
-) -> Result<ArchiveSeen, InstanceError> {
-    let mut asked = JoinSet::new();
-    for (member, to) in others {
-        let peers = context.peers.clone();
-        asked.spawn(async move { peers.ask(&to, PROGRESS, &member).await.unwrap_or_default() });
+    fetches: bool,
+}
+
+impl Round {
+    /// A member that does not answer is left out.
+    async fn run(
+        self,
+        context: Arc<NodeContext>,
+        instance: Arc<AnyInstance>,
+        cluster: ClusterId,
+    ) -> Result<ArchiveSeen, InstanceError> {
+        let (others, leader) = self.peers(&context.consensus.record(), cluster);
+        let mut asked = JoinSet::new();
+        for (member, to) in others.clone() {
+            let peers = context.peers.clone();
+            asked.spawn(async move { peers.ask(&to, PROGRESS, &member).await.unwrap_or_default() });
+        }
+        let heard: Vec<ArchiveProgress> = asked.join_all().await.into_iter().flatten().chain(self.own).collect();
+        let seen = instance.tend_archive(self.timeline, &heard).await?;
+        let source = others.into_iter().find(|(member, _)| Some(*member) == leader);
+        if let Some((leader, to)) = source.filter(|_| self.fetches && !seen.lacking.is_empty()) {
+            let asked = SegmentAsked { cluster, leader, standby: self.member, segment: String::new() };
+            // The leader may have archived and removed them meanwhile.
+            if let Err(why) = fetch(&context, &instance, &to, asked, &seen.lacking).await {
+                tracing::debug!(member = %self.member, %why, "cannot fetch WAL for the archive");
+            }
+        }
+        Ok(seen)
     }
-    let heard: Vec<ArchiveProgress> = asked.join_all().await.into_iter().flatten().chain(own).collect();
-    instance.tend_archive(timeline, &heard).await
+
+    /// The other members, and the leader.
+    fn peers(&self, record: &Record, cluster: ClusterId) -> (Vec<(MemberId, PeerAddress)>, Option<MemberId>) {
+        let Some(cluster) = record.clusters.get(&cluster) else { return Default::default() };
+        let others = cluster.members.values().filter(|member| member.id != self.member);
+        let others = others.filter_map(|member| Some((member.id, PeerAddress::from(record.nodes.get(&member.node)?))));
+        (others.collect(), cluster.leadership.leader())
+    }
+}
+
+async fn fetch(
+    context: &NodeContext,
+    instance: &AnyInstance,
+    to: &PeerAddress,
+    mut asked: SegmentAsked,
+    segments: &[Segment],
+) -> Result<(), String> {
+    instance.has_room_for(segments).await.map_err(|error| error.to_string())?;
+    for segment in segments {
+        asked.segment.clone_from(&segment.name);
+        let Raw(bytes) = context.peers.ask(to, SEGMENT, &asked).await.map_err(|error| error.to_string())?;
+        instance.install_segment(segment, bytes, Lsn(0)).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
 
 fn failing(seen: &ArchiveSeen, stuck: Duration, bound: Option<Bytes>) -> Option<Finding> {

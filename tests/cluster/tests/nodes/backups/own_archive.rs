@@ -84,7 +84,8 @@ async fn pgbackrest_restores_every_row_across_a_failover_with_unarchived_wal() -
 
     // Without their slot, the standbys would remove these segments.
     fs::write(&outage, "")?;
-    for thousand in 2..=4 {
+    let oldest = bed.fill_segment(2).await?;
+    for thousand in 3..=4 {
         bed.fill_segment(thousand).await?;
     }
     let end = bed.as_superuser(first, "checkpoint; select checkpoint_lsn from pg_control_checkpoint()").await?;
@@ -109,15 +110,21 @@ async fn pgbackrest_restores_every_row_across_a_failover_with_unarchived_wal() -
     bed.fill_segment(5).await?;
     bed.start_daemon(first)?;
     bed.lead_from(first).await?;
+    // The fourth is built after that WAL was written, and must fetch it.
+    let last = bed.others(first)[0];
+    bed.run_command(&format!("member rebuild {} --yes", bed.member_on("app", last).await?.name)).await?;
+    bed.wait_until_true(last, &format!("select count(*) = 1 from pg_ls_waldir() where name = '{oldest}'")).await?;
+    bed.lead_from(last).await?;
     fs::remove_file(&outage)?;
     bed.wait_archived(&bed.fill_segment(6).await?).await?;
     bed.has_no_finding("own_archive_failing").await?;
-    pgbackrest(&[&data, &socket, "--pg1-user=postgres", "check"]).await?;
+    let links = bed.node(last).data_dir().join("clusters/app").display().to_string();
+    pgbackrest(&[&format!("--pg1-path={links}/pgdata"), &format!("--pg1-socket-path={links}"), "check"]).await?;
 
     bed.run_command("cluster fork app copy").await?;
     ensure!(bed.sql("copy", "show archive_mode").await? == "off", "the fork archives");
     let history = "select count(*) = 0 from pg_ls_archive_statusdir() where name like '%.ready'";
-    bed.wait_until_true(first, history).await?;
+    bed.wait_until_true(last, history).await?;
     let (expected, findings) = (bed.sql("app", ALL_ROWS).await?, bed.client()?.cluster("app").await?.findings);
     ensure!(
         expected.starts_with("6000 ") && findings.iter().all(|one| one.code != "own_archive_gap"),
