@@ -7,7 +7,7 @@ mod checks;
 mod configure;
 mod context;
 mod instance_config;
-mod killpoint;
+pub mod killpoint;
 mod observe;
 mod periodic;
 pub mod settings_check;

@@ -13,7 +13,7 @@ mod slow {
         under.start_standbys(&bed).await?;
         let (first, second) = (&under.servers[0], &under.servers[1]);
         fill(first).await?;
-        let before = contents(first.session("app").await?).await?.without("replicator");
+        let before = contents(&first.session("app").await?).await?.without("replicator");
         let uri = uri_of_both(first, second);
         let file = first.address_file(&uri)?;
         let plan = run(
