@@ -108,6 +108,10 @@ impl Adoption<'_> {
         changed.map_err(cannot("change", &path))
     }
 
+    pub fn is_announced(&self) -> bool {
+        pgstead_nofollow::exists(self.layout.announced_directory(self.name))
+    }
+
     pub fn postgres_uid(&self) -> u32 {
         self.node.run_as.as_deref().and_then(user_named).map_or_else(|| RunAs::myself().uid, |user| user.uid)
     }

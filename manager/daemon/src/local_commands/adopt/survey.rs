@@ -156,8 +156,7 @@ impl Adoption<'_> {
         let Some(view) = view.filter(|view| follows(view)) else { return };
         let has_data =
             |member: &MemberView| member.observed.as_ref().is_some_and(|seen| seen.data != DataState::Absent);
-        let is_announced = pgstead_nofollow::exists(self.layout.announced_directory(self.name));
-        if let Some(member) = self.own_member(view).filter(|member| has_data(member) || !is_announced) {
+        if let Some(member) = self.own_member(view).filter(|member| has_data(member) || !self.is_announced()) {
             let problem = format!("{} is on this host already, with other data", member.name);
             found.add(problem, "this host's old server is not needed; stop it for good");
         }

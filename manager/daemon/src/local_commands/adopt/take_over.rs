@@ -207,6 +207,10 @@ impl Adoption<'_> {
         if view.is_none_or(|view| Some(view.id) != note.cluster || view.deleted_until.is_some()) {
             return Err(refused(format!("the adopted cluster {} is gone; run the command with --undo", self.name)));
         }
+        // The cluster may have become a standby cluster since, and must not be promoted by a repetition.
+        if note.is_handed_over && !self.is_announced() && self.place.held().is_none() {
+            return self.release_old_cluster(note, screen).await;
+        }
         if note.moves_writes && !self.until(screen, async || self.joins_first(note).await).await? {
             // A failure only changes the order. The same wait follows below.
             let _ = within(PROMOTION_PATIENCE, screen, async || self.promote(stopped_at).await).await;
