@@ -43,7 +43,7 @@ async fn use_store(cloud: &str, root: &str, endpoint_path: &str) -> anyhow::Resu
     bed.run_command(&format!("{update} --credentials-file {directory}/writer --append-only")).await?;
     bed.run_command("repository check far").await?;
     bed.expect_refusal(&format!("backup keep app {kept} --undo"), "append-only").await?;
-    bed.run_command("cluster create dr --follow-repository far/app").await?;
+    bed.run_command("cluster create dr --follow-repository far/app --members 1").await?;
 
     // Commits go on while the store is silent, and reach it afterwards.
     tell(&mut store, "hold")?;
