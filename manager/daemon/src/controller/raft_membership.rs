@@ -130,7 +130,9 @@ pub async fn release_needed_vote(
     let membership = consensus.membership();
     let has_quorum = membership.has_quorum_without(&unreachable);
     unreachable.insert(node);
-    if !has_quorum || membership.has_quorum_without(&unreachable) {
+    // A witness always gives its vote up first. A site may have been lost too recently to count as unreachable.
+    let is_voting_witness = consensus.record().is_witness(node) && membership.voters.contains(&node);
+    if !is_voting_witness && (!has_quorum || membership.has_quorum_without(&unreachable)) {
         return Ok(());
     }
     let others = membership.voters.iter().copied().filter(|voter| *voter != node).collect();

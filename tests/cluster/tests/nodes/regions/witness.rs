@@ -78,8 +78,10 @@ fn without_pem(text: &str, label: &str) -> String {
     parts.fold(first.to_string(), |all, part| all + " " + part.split_once(end.as_str()).map_or(part, |(_, rest)| rest))
 }
 
+/// The store's own type names are long too, and have no digit.
 fn random_words(text: &str) -> BTreeSet<&str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| word.len() >= RANDOM_FROM).collect()
+    let is_random = |word: &&str| word.len() >= RANDOM_FROM && word.contains(|c: char| c.is_ascii_digit());
+    text.split(|c: char| !c.is_ascii_alphanumeric()).filter(is_random).collect()
 }
 
 /// The text, and whatever Base64 and zstd hide in it.
