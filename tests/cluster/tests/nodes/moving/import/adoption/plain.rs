@@ -3,9 +3,10 @@
 use super::super::steps::*;
 use super::Old;
 use crate::support::SOON;
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
 use pgstead_types::Tick;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Starts a server as Debian does, with its configuration outside its data directory.
@@ -85,7 +86,9 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
     let (inodes, of_old) = (old.inodes()?, old.writers().await?);
     old.is_refused(2, &["--data-dir", &other.data()], "belongs to another cluster").await?;
 
-    let elsewhere = tempfile::tempdir_in("/dev/shm")?;
+    let device = |path: &Path| std::fs::metadata(path).map(|found| found.dev()).ok();
+    let other_mount = ["/dev/shm", "/var/tmp"].into_iter().find(|path| device(Path::new(path)) != device(bed.folder()));
+    let elsewhere = tempfile::tempdir_in(other_mount.context("this machine has only one file system")?)?;
     for folder in ["global", "base", "pg_tblspc"] {
         std::fs::create_dir(elsewhere.path().join(folder))?;
     }
