@@ -185,6 +185,12 @@ def refuse_bad_tokens(browser, provider, url):
         tab = sign_in(browser, url, "ada")
         expect_in(tab, "sso:ada@example.com admin")
         tab.page.close()
+    # This provider has the groups and the address in its userinfo. Many others put them into the ID token.
+    provider.set(claims={"groups": ["staff"], "email": "grace@example.com"})
+    tab = sign_in(browser, url, "ada")
+    expect_in(tab, "sso:grace@example.com viewer")
+    tab.page.close()
+    provider.set()
 
 
 def log_in_from_terminal(browser, person, *words, meanwhile=lambda: None):

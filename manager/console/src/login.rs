@@ -121,7 +121,7 @@ fn form(console: &Console, next: &str, refusal: Option<&str>) -> Markup {
             input type="hidden" name="next" value=(next);
             button.button.primary[!has_sso] { "Log in" }
             p.quiet {
-                code { "pgstead access create NAME --role operator" } " makes a token. The login lasts 12 hours."
+                code { "pgstead access create NAME --role operator" } " makes a token. A login lasts up to 12 hours."
             }
         }
     }

@@ -133,7 +133,9 @@ fn expiry(token: &AccessTokenView, now: WallTime) -> Markup {
     match left_ms {
         _ if token.expired => badge(Tone::Bad, "Expired"),
         None => html! { "never" },
-        Some(ms) if ms < EXPIRES_SOON_MS => badge(Tone::Warn, &format!("in {}", units::age(ms))),
+        Some(ms) if ms < EXPIRES_SOON_MS && token.sso_group.is_none() => {
+            badge(Tone::Warn, &format!("in {}", units::age(ms)))
+        }
         Some(ms) => html! { "in " (units::age(ms)) },
     }
 }

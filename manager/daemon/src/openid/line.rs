@@ -10,8 +10,9 @@ use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder, StatusCode};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use serde_json::Value;
+use std::error::Error;
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const QUOTED_CHARS_MAX: usize = 300;
@@ -108,8 +109,8 @@ impl<'a> Line<'a> {
     /// The answer is `null` if it is not JSON.
     async fn send(&self, request: RequestBuilder) -> Result<(StatusCode, Value), Problem> {
         let broken = |error: reqwest::Error| {
+            let advice = if has_unknown_ca(&error) { "; give its CA with --ca-file" } else { "" };
             let why = self.quoted(&chain(&error.without_url()));
-            let advice = if why.contains("UnknownIssuer") { "; give its CA with --ca-file" } else { "" };
             failed(self.provider, &format!("cannot be reached from the controller ({why}){advice}"))
         };
         let mut answer = request.header(ACCEPT, "application/json").send().await.map_err(broken)?;
@@ -137,6 +138,17 @@ impl<'a> Line<'a> {
             text = text.replace(secret.expose(), "<secret>").replace(&encode(secret.expose()), "<secret>");
         }
         text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(QUOTED_CHARS_MAX).collect()
+    }
+}
+
+fn has_unknown_ca(error: &(dyn Error + 'static)) -> bool {
+    // The `source` of an I/O error passes over the error that it wraps.
+    if let Some(inner) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        return has_unknown_ca(inner);
+    }
+    match error.downcast_ref::<rustls::Error>() {
+        Some(fault) => matches!(fault, rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)),
+        None => error.source().is_some_and(has_unknown_ca),
     }
 }
 
