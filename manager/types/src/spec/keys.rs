@@ -473,7 +473,7 @@ impl ClusterSpec {
             (self.has_newer_object_options(), formats::SAFEGUARDS, "locale, encoding, createdb or such a name", false),
             (self.names_gateway_keys(), formats::SESSIONS, "[gateway] or the limits of a role", true),
             (self.backups.has_time_of_day(), formats::OPERATOR, "a time of day for backups", false),
-            (self.setting(super::archive::COMMAND).is_some(), formats::OPERATOR, "archive_command", false),
+            (self.setting("archive_command").is_some(), formats::OPERATOR, "archive_command", false),
             (gateway.reads.is_some(), formats::REGIONS, "gateway.reads", false),
             (gateway.shared_port || gateway.edges, formats::REGIONS, "gateway.shared_port or gateway.edges", false),
             (!gateway.own_ports, formats::FLEET, "gateway.own_ports", true),
