@@ -40,11 +40,12 @@ pub fn plan_removal(catalog: &Catalog, selection: &Selection) -> Result<Removal>
             calc_expired(catalog, calc_unneeded(catalog, schedule, *window, *now))
         }
     };
-    if let Some(path) = catalog
-        .unreadable
-        .iter()
-        .find(|path| !names.iter().any(|name| name.starts_with("backups/") && path.ends_with(name.as_str())))
-    {
+    // Only a person who names it can give up a manifest that does not open. It may be the newest, or kept.
+    let is_named = |path: &str| match selection {
+        Selection::Named(ids) => ids.iter().any(|id| path.ends_with(&Manifest::name(*id))),
+        Selection::Expired { .. } => false,
+    };
+    if let Some(path) = catalog.unreadable.iter().find(|path| !is_named(path)) {
         return Err(unreadable(path));
     }
     let mut after = calc_without(catalog, &names);

@@ -40,7 +40,7 @@ impl Manifest {
         format!("backups/{id}")
     }
 
-    /// The name of the mark of a backup that is kept. A build without marks takes it for a manifest that it cannot read, and then
+    /// The name of the mark of a backup that is kept. Version 0.2.0 takes it for a manifest that it cannot read, and then
     /// deletes nothing.
     pub(crate) fn mark(id: BackupId) -> String {
         format!("backups/{id}-kept")

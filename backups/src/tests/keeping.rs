@@ -157,7 +157,24 @@ fn a_kept_backup_that_lacks_wal_keeps_the_rest_until_the_piece_is_put_back() {
     world.stop(Target::Backup(id(1)));
 }
 
-/// Builds without marks read every object in `backups` as a manifest, and refuse all deletions if one does not parse.
+#[test]
+fn a_kept_backup_whose_manifest_is_damaged_stops_all_deletion_until_its_mark_stands_in() {
+    let mut world = daily_backups(3);
+    keep_now(&world, id(0)).unwrap();
+    let name = world.archive.path(&Manifest::name(id(0)));
+    world.store.objects.lock().unwrap().get_mut(&name).unwrap()[20] ^= 1;
+    let (schedule, window, now) = ("daily keep 1".parse().unwrap(), "1h".parse().unwrap(), world.pass(DAY_S));
+    for selection in [Selection::Expired { schedule, window, now }, Selection::Named([id(0)].into())] {
+        assert!(plan_removal(&world.catalog(), &selection).is_err(), "{selection:?}");
+    }
+    assert!(tidy(&world, "daily keep 1", "1h").is_err());
+    world.store.objects.lock().unwrap().remove(&name);
+    let_days_pass(&mut world, 2);
+    assert_eq!(good(&world), [0, 2]);
+    world.stop(Target::Backup(id(0)));
+}
+
+/// Version 0.2.0 reads every object in `backups` as a manifest, and refuses all deletions if one does not parse.
 #[test]
 fn a_mark_lies_among_the_manifests_and_does_not_parse_as_one() {
     let world = daily_backups(1);
