@@ -92,7 +92,9 @@ async fn adopt(adoption: &Adoption<'_>, screen: &mut Screen<'_>) -> Result<(), F
         _ => {
             let survey = adoption.survey(screen).await?;
             refuse_obstacles(&survey.plan)?;
-            survey.translation.without_counterpart.iter().try_for_each(|text| screen.warn(text))?;
+            if adoption.cluster().await?.is_none() {
+                survey.translation.without_counterpart.iter().try_for_each(|text| screen.warn(text))?;
+            }
             survey.plan.notes.iter().try_for_each(|text| screen.note(text))?;
             adoption.begin(survey, screen).await?
         }

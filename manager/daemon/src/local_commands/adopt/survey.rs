@@ -18,6 +18,10 @@ use std::path::PathBuf;
 
 const IMPORT: &str = "or copy the data with `pgstead cluster import`";
 
+/// `initdb` or Patroni sets these, and no operator misses them. The plan names them in one line.
+const OF_EVERY_SERVER: &str = "cluster_name data_directory dynamic_shared_memory_type external_pid_file hba_file hot_standby ident_file \
+    lc_messages listen_addresses log_timezone max_replication_slots max_wal_senders port unix_socket_directories wal_keep_size wal_log_hints";
+
 pub struct Survey {
     /// A session on the old primary.
     pub primary: Remote,
@@ -104,12 +108,14 @@ impl Adoption<'_> {
             false => inside,
         };
         let host = self.patroni.iter().map(|it| Host { node: self.node.name.clone(), config: it.config.clone() });
+        let mut settings = facts.settings.clone();
+        settings.retain(|name, _| !OF_EVERY_SERVER.split_whitespace().any(|known| known == name));
         let inputs = Inputs {
             hosts: host.collect(),
             members: u8::try_from(self.address.hosts.len()).ok(),
             dynamic: dynamic_configuration(&self.place.path),
             pg_hba: Some(read_hba(&hba).map_err(Failure::usage)?),
-            settings: facts.settings.clone(),
+            settings,
         };
         translate(self.name, &inputs).map_err(Failure::usage)
     }

@@ -265,12 +265,12 @@ impl Adoption<'_> {
     async fn join(&self, spec: &ClusterSpec, note: &mut Note, screen: &mut Screen<'_>) -> Result<(), Failure> {
         self.announce(true)?;
         let body = self.body(spec, false);
-        let has_member = async || {
+        let has_member = async || -> Result<_, Failure> {
             if let Some(view) = self.cluster().await?.filter(|view| self.own_member(view).is_some()) {
                 return Ok(view.id);
             }
             self.client.adopt(&body).await?;
-            Err(refused("the new member is not recorded yet"))
+            Ok(self.client.cluster(self.name).await?.id)
         };
         note.cluster = Some(self.until(screen, has_member).await?);
         self.save(note)?;

@@ -80,7 +80,11 @@ impl Old<'_> {
 
     /// Clients that know only the old servers. If one of those took writes beside the cluster, their rows would be lost.
     async fn writers(self) -> anyhow::Result<Writers> {
-        let writers = Writers::start_at(&self.target(), LOAD, 1 << 40).await?;
+        // Later writers begin above the highest id, and must not meet these.
+        let highest = Writers::start_at(&self.target(), LOAD, 1 << 40).await?;
+        highest.all_write_again(Tick::now(), SOON).await?;
+        highest.stop().await;
+        let writers = Writers::start_at(&self.target(), LOAD, 1).await?;
         writers.all_write_again(Tick::now(), SOON).await?;
         Ok(writers)
     }
