@@ -256,7 +256,7 @@ fn memory(spec: &ClusterSpec) -> Option<String> {
     let derived = spec
         .effective_settings()
         .into_iter()
-        .filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log"));
+        .filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log") && name != "archive_mode");
     let derived: Vec<String> = derived.map(|(name, value)| format!("{name} = {value}")).collect();
     let derived = if derived.is_empty() { String::new() } else { format!("; derived: {}", derived.join(", ")) };
     Some(format!("{size}, {origin}{derived}"))

@@ -135,15 +135,11 @@ fn shares_archive_with_successor(record: &Record, cluster: &ClusterRecord) -> bo
 }
 
 fn lacks_command_of_predecessor(context: &NodeContext, cluster: &ClusterRecord) -> bool {
-    let source =
-        cluster.forked.as_ref().map(|from| from.cluster).or(cluster.restored.as_ref().map(|from| from.cluster));
-    let Some(source) = source.filter(|_| cluster.takes_place.is_none() && cluster.aside.is_none()) else {
-        return false;
+    let was_archived = |earlier: &ClusterRecord| {
+        earlier.aside.is_some_and(|aside| aside.to == cluster.id) && earlier.spec.archive_command().is_some()
     };
-    let was_archived = |source: &ClusterRecord| {
-        source.aside.is_some_and(|aside| aside.to == cluster.id) && source.spec.archive_command().is_some()
-    };
-    context.consensus.record().clusters.get(&source).is_some_and(was_archived)
+    let has_name = cluster.takes_place.is_none() && cluster.aside.is_none();
+    has_name && context.consensus.record().paired_clusters().any(was_archived)
 }
 
 struct Round {
