@@ -59,6 +59,17 @@ pub(crate) fn folded(data_dir: &Path) -> io::Result<Vec<u32>> {
     Ok(found)
 }
 
+/// Removes those empty directories. `pg_checksums` fails at one. Postgres must be down.
+pub(crate) fn remove_dropped(data_dir: &Path) -> io::Result<()> {
+    for (_, path) in entries(data_dir)? {
+        if !is_link(&path) && fs::read_dir(&path)?.next().is_none() {
+            allow_changes(data_dir)?;
+            atomic_files::remove_directory(&path)?;
+        }
+    }
+    Ok(())
+}
+
 /// The directories within `location` that belong to this data directory. Other major versions may share a location.
 fn own_directories(data_dir: &Path, location: &Path) -> io::Result<Vec<OsString>> {
     let entries = match fs::read_dir(location) {
@@ -220,6 +231,8 @@ mod tests {
             }
             let finish = if goes_back { unfold } else { fold };
             finish(&data_dir, &all).and_then(|()| finish(&data_dir, &all)).unwrap();
+            fs::create_dir(data_dir.join("pg_tblspc/7")).and_then(|()| remove_dropped(&data_dir)).unwrap();
+            assert!(!data_dir.join("pg_tblspc/7").exists());
             assert_eq!(std::fs::read(place.join(TABLE)).unwrap(), b"rows");
             assert_eq!((is_link(&place), location.join(TABLE).exists()), (goes_back, goes_back));
             assert_eq!(folded(&data_dir).unwrap().is_empty(), goes_back);

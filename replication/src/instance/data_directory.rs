@@ -202,6 +202,11 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
         // Replace the `postgresql.conf` that came with the data. pgstead does not use it, but a manual start of Postgres would.
         let stub = b"# pgstead keeps the configuration in the member's run folder.\nlisten_addresses = ''\nallow_in_place_tablespaces = on\n";
         atomic_files::replace(&config.data_dir.join("postgresql.conf"), stub, config.owner(), Survives::PowerLoss)?;
+        // Another server's data comes without this file, and a fetched backup would not start.
+        let hba = config.data_dir.join("pg_hba.conf");
+        if !fs::exists(&hba) {
+            atomic_files::replace(&hba, b"local all all peer\n", config.owner(), Survives::PowerLoss)?;
+        }
         atomic_files::replace_json(&config.identity_file(), &written, config.owner(), Survives::PowerLoss)?;
         let incarnation = written.incarnation;
         atomic_files::replace_json(&config.completed_note(), &incarnation, config.owner(), Survives::PowerLoss)?;

@@ -2,10 +2,12 @@
 //! file that says "on" must never meet pages that were written without (`docs/decisions/0145-data-as-it-comes.md`).
 
 use super::progress::percent_in;
+use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::upstream_source::COPY_TIME_MAX;
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
+use crate::tablespaces;
 
 /// Postgres must be shut down cleanly. The control file changes last, so an interrupted run leaves usable data without checksums. The next
 /// run reads every page again, and writes only those that need it.
@@ -14,6 +16,8 @@ pub(crate) async fn set_checksums(
     on: bool,
     progress: CloneProgress<'_>,
 ) -> Result<(), InstanceError> {
+    let data_dir = config.data_dir.clone();
+    on_disk("tidy the tablespaces of", &config.data_dir, move || tablespaces::remove_dropped(&data_dir)).await?;
     let mode = if on { "--enable" } else { "--disable" };
     let args = [mode, "--progress", "--pgdata", &config.data_dir.to_string_lossy()].map(str::to_string);
     let on_line = |line: &str| {

@@ -84,6 +84,8 @@ async fn fold_and_use(older: Pinned, newer: Pinned, major: u16) -> anyhow::Resul
     run(&bed, "backup create app").await?;
     copy_has_rows(&bed, "cluster restore app copy --members 1", 4000).await?;
     run(&bed, "backup drill app").await?;
+    bed.run_command("backup fetch app --url @/near --recovery-key-file @/key --into @/fetched").await?;
+    ensure!(bed.folder().join("fetched/pg_hba.conf").exists(), "Postgres cannot start there");
 
     // The upgrade must not give this standby the head's control file, which says that pages have checksums.
     if older == Pinned::V15 {
