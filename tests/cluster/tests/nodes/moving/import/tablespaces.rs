@@ -87,18 +87,28 @@ async fn fold_and_use(older: Pinned, newer: Pinned, major: u16) -> anyhow::Resul
     bed.run_command("backup fetch app --url @/near --recovery-key-file @/key --into @/fetched").await?;
     ensure!(bed.folder().join("fetched/pg_hba.conf").exists(), "Postgres cannot start there");
 
-    // The upgrade must not give this standby the head's control file, which says that pages have checksums.
+    // The last backup of the old version is from a member without checksums, and the upgrade's head has them.
     if older == Pinned::V15 {
         remove_checksums(&bed, standby).await?;
     }
     grow_to(&bed, 5000).await?;
+    run(&bed, &format!("backup create app --member {}", bed.member_on("app", standby).await?.name)).await?;
     run(&bed, &format!("cluster upgrade app --to {major} --yes --max-pause 10m")).await?;
     all_have_rows(&bed, 5000).await?;
     let upgrade = bed.client()?.last_upgrade("app").await?;
     ensure!(upgrade.standbys.iter().all(|one| one.delta_bytes.is_some()), "a standby was copied: {upgrade:?}");
     grow_to(&bed, 6000).await?;
     bed.wait_protected("app").await?;
-    copy_has_rows(&bed, "cluster restore app copy --members 1", 6000).await
+    copy_has_rows(&bed, "cluster restore app copy --members 1", 6000).await?;
+    // Only that backup and the upgrade's delta lead to a time before the new version's first backup.
+    let client = bed.client()?;
+    let before_backups = async || {
+        let listed = client.backups("app", None).await.map_err(|error| error.to_string())?.remove(0);
+        let from = listed.restorable.first().map(|range| range.from.clone());
+        from.filter(|from| listed.backups.iter().all(|backup| backup.finished_at != *from)).ok_or(format!("{listed:?}"))
+    };
+    let from = bed.wait_for("the restorable time begins with the upgrade", SOON, before_backups).await?;
+    copy_has_rows(&bed, &format!("cluster restore app copy --at {from}"), 5000).await
 }
 
 mod slow {
