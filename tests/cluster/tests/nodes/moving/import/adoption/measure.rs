@@ -47,7 +47,12 @@ mod long {
             caught_up(&bed, &servers[from]).await?;
             let (began, line) =
                 (Tick::now(), format!("switchover --leader {} --candidate {} --force", NAMES[from], NAMES[to]));
-            patronictl(&servers[0], &line).await?;
+            // Patroni refuses, with the exit code 0, until its store names the synchronous standby too.
+            let switch = async || match patronictl(&servers[0], &line).await {
+                Ok(said) if !said.contains("failed, details") => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+            bed.wait_for("Patroni accepts the switchover", SOON, switch).await?;
             source_says(&bed, &servers[to], sync_standby, NAMES[from]).await?;
             writers.all_write_again(Tick::now(), SOON).await?;
             switchovers.push(writers.longest_gap(began).length);
