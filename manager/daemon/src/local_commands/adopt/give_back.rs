@@ -88,7 +88,9 @@ impl Adoption<'_> {
             self.client.delete_cluster(&id, None).await?;
             return Ok(None);
         }
-        screen.note(&format!("{} stops", self.name))?;
+        if view.deleted_until.is_none() {
+            screen.note(&format!("{} stops", self.name))?;
+        }
         Ok(self.client.give_back(&id).await?.sealed_at)
     }
 

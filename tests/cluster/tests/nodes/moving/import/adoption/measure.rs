@@ -18,6 +18,10 @@ mod long {
         Ok(pgstead_cluster_tests::run(Path::new("sh"), &["-c", &line], &[]).await?.output()?.trim().parse()?)
     }
 
+    async fn sizes(old: Old<'_>) -> anyhow::Result<[i64; 2]> {
+        Ok([used(old, "--exclude=pg_wal").await?, used(old, "").await?])
+    }
+
     #[tokio::test]
     #[ignore = "long"]
     async fn an_adoption_takes_no_space_and_pauses_writes_briefly() -> anyhow::Result<()> {
@@ -35,11 +39,12 @@ mod long {
         let (old, servers) = (Old { bed: &bed, servers: &under.servers }, &under.servers);
         let stops = Vec::from_iter(under.patronis.iter().map(|patroni| format!("kill {}", patroni.0.id())));
         let stop = |index: usize| ["--stop-source", stops[index].as_str()];
-        let (inodes, before) = (old.inodes()?, [used(old, "--exclude=pg_wal").await?, used(old, "").await?]);
+        let (inodes, before) = (old.inodes()?, sizes(old).await?);
 
         let began = Tick::now();
         old.succeeds(2, &stop(2)).await?;
         let first_step = Tick::now().since(began);
+        let after_first = sizes(old).await?;
         let (writers, mut switchovers) = (writers(&bed).await?, Vec::new());
         let sync_standby = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'";
         for (from, to) in [(0, 1), (1, 0), (0, 1)] {
@@ -59,6 +64,7 @@ mod long {
         }
         caught_up(&bed, &servers[1]).await?;
 
+        let before_last = sizes(old).await?;
         let (began, [of_standby, of_primary]) = (Tick::now(), [stop(0), stop(1)]);
         let last_standby = async {
             old.last_step_waits(1).await?;
@@ -68,7 +74,8 @@ mod long {
         let last_step = Tick::now().since(began);
         writers.all_write_again(Tick::now(), SOON).await?;
         let pause = writers.longest_gap(began).length;
-        let (space, with_wal) = (used(old, "--exclude=pg_wal").await? - before[0], used(old, "").await? - before[1]);
+        let after = sizes(old).await?;
+        let [space, with_wal] = [0, 1].map(|kind| after_first[kind] - before[kind] + after[kind] - before_last[kind]);
         println!("data on each of 3 hosts: {megabytes} MB");
         println!("time: {:.1?} (first step {first_step:.1?}, last step {last_step:.1?})", first_step + last_step);
         println!(
