@@ -189,8 +189,13 @@ fn admission() -> Vec<Command> {
         joined_at: at,
     };
     let (secret_sha256, expires_at) = (String::new(), WallTime(1));
+    // Only an admin's token makes a token for a witness.
+    let mut founding = found();
+    if let Command::Found { deployment, .. } = &mut founding {
+        deployment.admin_token_sha256 = "hash".into();
+    }
     vec![
-        found(),
+        founding,
         Command::Trust { at, change: TrustChange::RecordKey { node: id(1), root_pem: "root".into() } },
         Command::Trust { at, change: TrustChange::EnforceKeys },
         Command::BeginOperator { at },
