@@ -2,6 +2,7 @@
 
 use super::audit::{ask, caused};
 use super::{Answer, router};
+use crate::Backend;
 use crate::fake::{Fake, TOKEN};
 use axum::Router;
 use serde_json::{Value, json};
@@ -52,7 +53,8 @@ async fn a_login_has_the_role_and_the_project_of_a_group() {
         let refused = log_in(&api, code, project).await;
         assert!(refused.problem() == "forbidden" && refused.detail().contains(why), "{}", refused.text);
     }
-    assert!(caused(&fake, "sso:mal")[0].starts_with("request_refused"));
+    let last = fake.record().events.back().unwrap().message.clone();
+    assert!(last.starts_with("the login of sso:mal was refused"), "{last}");
 }
 
 #[tokio::test]
