@@ -1,6 +1,6 @@
 //! The arguments of `pgstead cluster adopt`.
 
-use super::cluster::CreateArgs;
+use super::create::CreateArgs;
 use clap::Args;
 use std::path::PathBuf;
 

@@ -14,3 +14,4 @@ pub mod names;
 pub mod ports;
 pub mod replays;
 pub mod settings;
+pub mod witness;

@@ -132,6 +132,6 @@ pub enum NetworkChange {
     /// Sets [`crate::record::Record::witness`], and needs the same format. The entry that removes a node removes the witness too.
     AdmitWitness {
         token: TokenId,
-        witness: crate::record::WitnessRecord,
+        witness: super::witness::WitnessRecord,
     },
 }

@@ -18,6 +18,7 @@ mod state;
 mod transitions;
 
 pub use crate::formats::*;
+pub use crate::network::witness::WitnessRecord;
 pub use activity::{Activity, Request};
 pub use chores::Chore;
 pub use command::{ClusterChange, Command, NewCluster, SourceChange};
@@ -50,7 +51,6 @@ pub use state::repository::{CatchUp, Drilled, Proven, RepositoryRecord, Restored
 pub use state::secrets::{ClusterSecrets, RolePasswords};
 pub use state::sessions::KeptSessions;
 pub use state::sources::{Import, Promotion};
-pub use state::witness::WitnessRecord;
 pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
 pub use transitions::cancellation::Cancellable;

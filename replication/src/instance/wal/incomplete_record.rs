@@ -1,6 +1,6 @@
 //! Deals with a standby whose WAL ends inside a record (`docs/decisions/0141-an-incomplete-record-at-the-end-of-the-wal.md`).
 
-use super::segment_file::{FIRST_HEADER_BYTES, PAGE_ADDRESS_AT, PAGE_BYTES, SegmentFile, past_header};
+use super::segment_file::{FIRST_HEADER_BYTES, PAGE_ADDRESS_AT, PAGE_BYTES, SegmentOnDisk, past_header};
 use super::timelines::segment_name;
 use crate::atomic_files::{self, Survives};
 use crate::instance::disk::blocking_io::on_disk;
@@ -37,7 +37,7 @@ impl Instance {
         let (pg_wal, segment_bytes) = (self.config().pg_wal(), self.segment_bytes().await?);
         let path = pg_wal.join(segment_name(end.timeline, replayed.0 / segment_bytes, segment_bytes));
         on_disk("read", &path.clone(), move || {
-            let Some(file) = SegmentFile::open(&path, segment_bytes)? else { return Ok(false) };
+            let Some(file) = SegmentOnDisk::open(&path, segment_bytes)? else { return Ok(false) };
             Ok(file.has_usual_pages()?
                 && end_of_record(replayed, file.record_bytes_at(replayed)?, segment_bytes) > end.lsn)
         })
@@ -66,7 +66,7 @@ fn missing_header(
     let path = |number| pg_wal.join(segment_name(end.timeline, number, segment_bytes));
     let mut number = end.lsn.0.saturating_sub(1) / segment_bytes;
     let mut full = None;
-    while let Some(file) = SegmentFile::open(&path(number), segment_bytes)? {
+    while let Some(file) = SegmentOnDisk::open(&path(number), segment_bytes)? {
         if !file.has_page_of(Lsn(number * segment_bytes))? {
             break;
         }

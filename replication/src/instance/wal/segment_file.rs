@@ -24,12 +24,12 @@ pub(super) fn past_header(lsn: Lsn, segment_bytes: u64) -> Lsn {
     }
 }
 
-pub(super) struct SegmentFile {
+pub(super) struct SegmentOnDisk {
     file: fs::File,
     bytes: u64,
 }
 
-impl SegmentFile {
+impl SegmentOnDisk {
     /// `None` if there is no such file.
     pub(super) fn open(path: &Path, bytes: u64) -> io::Result<Option<Self>> {
         match fs::open(path) {

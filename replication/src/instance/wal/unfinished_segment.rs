@@ -4,7 +4,7 @@
 //! Recovery reads each segment from the newest timeline that has a file for it, also the part before the fork. An unfinished file so hides
 //! the WAL of the parent timeline. A standby that needs this WAL to become consistent would wait forever, since it starts without an upstream.
 
-use super::segment_file::SegmentFile;
+use super::segment_file::SegmentOnDisk;
 use super::timelines::{self, segment_name};
 use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Timeline};
@@ -20,7 +20,7 @@ pub(crate) fn remove(pg_wal: &Path, replayed: Timeline, segment_bytes: u64) -> i
     let Some(fork) = fork.filter(|fork| !fork.burned && fork.at.0 % segment_bytes > 0) else { return Ok(None) };
     let [name, parent] = [newest, fork.parent].map(|of| segment_name(of, fork.at.0 / segment_bytes, segment_bytes));
     let path = pg_wal.join(&name);
-    let open = |path: &Path| SegmentFile::open(path, segment_bytes);
+    let open = |path: &Path| SegmentOnDisk::open(path, segment_bytes);
     let Some((first, parent)) = open(&path)?.zip(open(&pg_wal.join(parent))?) else { return Ok(None) };
     let parent_reaches_fork = parent.has_usual_pages()? && parent.has_page_of(Lsn(fork.at.0 - 1))?;
     if !parent_reaches_fork || first.record_bytes_at(fork.at)? > 0 {

@@ -24,4 +24,3 @@ mod reservation;
 pub(super) mod secrets;
 pub(super) mod sessions;
 pub(super) mod sources;
-pub(super) mod witness;
