@@ -68,7 +68,7 @@ pub mod waiting;
 pub mod webhooks;
 mod whole_body;
 
-pub use apply::secrets::{HIDDEN, is_secret};
+pub use apply::secrets::{HIDDEN, hidden as hidden_spec, hidden_settings, is_secret};
 pub use apply::wanted::how_to_change;
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,

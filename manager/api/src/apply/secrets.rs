@@ -1,5 +1,6 @@
 //! Keeps secrets in Postgres settings out of every answer, event and log line. pgstead's own passwords and keys are not part of a spec.
 
+use pgstead_types::settings::Settings;
 use pgstead_types::spec::{ClusterSpec, archive};
 
 /// Stands for a setting's present value.
@@ -23,13 +24,17 @@ pub fn is_secret(name: &str, value: &str) -> bool {
     named || value.replace(' ', "").contains("password=") || in_url.is_some_and(|(login, _)| login.contains(':'))
 }
 
-pub(crate) fn hidden(mut spec: ClusterSpec) -> ClusterSpec {
-    for (name, value) in &mut spec.settings {
+pub fn hidden_settings(mut settings: Settings) -> Settings {
+    for (name, value) in &mut settings {
         if is_secret(name, value) {
             *value = HIDDEN.to_string();
         }
     }
-    spec
+    settings
+}
+
+pub fn hidden(spec: ClusterSpec) -> ClusterSpec {
+    ClusterSpec { settings: hidden_settings(spec.settings), ..spec }
 }
 
 /// Replaces by [`HIDDEN`] each value of `asked` that could equal a secret of `held`, and returns the names of those settings. A plan then

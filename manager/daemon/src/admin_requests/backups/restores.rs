@@ -158,7 +158,7 @@ impl NodeBackend {
                 .map(|node| node.name.clone())
                 .collect(),
             accepted: (!asked.dry_run).then_some(AcceptedView { operation, cluster: new.id, warnings: Vec::new() }),
-            settings: new.spec.effective_settings(),
+            settings: pgstead_api::hidden_settings(new.spec.effective_settings()),
             left_out,
             warnings,
         };

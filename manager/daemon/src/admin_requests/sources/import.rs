@@ -29,7 +29,7 @@ impl Examined {
             version: self.facts.version.clone(),
             size_bytes: self.facts.size.0,
             slot: self.import.slot.clone(),
-            spec: self.plan.spec.clone(),
+            spec: pgstead_api::hidden_spec(self.plan.spec.clone()),
             obstacles: obstacles.map(|one| ImportObstacleView { problem: one.problem, remedy: one.remedy }).collect(),
             notes: self.plan.notes.clone(),
             operation: None,

@@ -45,8 +45,8 @@ async fn a_deleted_cluster_is_verified_drilled_and_restored_past_a_damaged_backu
         .await?;
     fs::write(bed.folder().join("spec.toml"), "repositories = [\"near\"]\nmemory = \"8GB\"\n")?;
     fs::write(bed.folder().join("window.toml"), "recovery_window = \"20d\"\n")?;
-    let dry_run = "cluster restore app app --dry-run --file @/window.toml --unset wrok_mem";
-    bed.expect_output(dry_run, &["Retention: ", "\"wrok_mem\" has no effect"]).await?;
+    let dry_run = "cluster restore app app --dry-run --file @/window.toml --unset wrok_mem --set app.token=hunter2";
+    bed.expect_output(dry_run, &["Retention: ", "app.token = <secret>", "\"wrok_mem\" has no effect"]).await?;
     let restore = "cluster restore app app --file @/spec.toml --memory 512MB --unset work_mem --set jit=off";
     bed.expect_output(restore, &["is damaged", &format!("uses the older backup {older}")]).await?;
     bed.has_rows("app", "1 2").await?;

@@ -100,6 +100,9 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
     ensure!(said.code == Some(4) && expected.iter().all(|text| said.stderr.contains(text)), "{said:?}");
     ensure!(bed.client()?.clusters().await?.is_empty());
 
+    let plan = old.succeeds(2, &["--dry-run", "--set", "archive_command=push --key hunter2 %p"]).await?;
+    ensure!(plan.contains("archive_command") && !plan.contains("hunter2"), "{plan}");
+
     let stop = third.stop_command();
     old.succeeds(2, &["--stop-source", &stop]).await?;
     old.is_refused(2, &["--dry-run"], "may be adopted already").await?;
