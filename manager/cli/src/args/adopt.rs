@@ -9,7 +9,7 @@ pub struct AdoptArgs {
     /// A file with a superuser's connection string, or - for standard input. List every host of the old cluster
     #[arg(long, value_name = "FILE")]
     pub from_file: PathBuf,
-    /// This host's configuration of Patroni
+    /// This host's configuration of Patroni. For a plain server, give --data-dir instead
     #[arg(long, value_name = "FILE", required_unless_present = "data_dir")]
     pub patroni: Option<PathBuf>,
     /// The data directory of this host's server [default: that of --patroni]

@@ -4,7 +4,7 @@ use super::keys::{entries, flag, has, scalar};
 use super::notes::{Notes, shown};
 use pgstead_types::settings::{Settings, is_on, library_names};
 use pgstead_types::source_facts::{is_of_host, without_managers};
-use pgstead_types::spec::{ClusterSpec, Durability};
+use pgstead_types::spec::{ClusterSpec, Durability, SpecError};
 use serde_json::Value;
 
 /// Patroni takes these only from its dynamic configuration.
@@ -60,6 +60,7 @@ pub(super) fn carried(settings: &Settings, all: &Settings, notes: &mut Notes) ->
             }
             // The error would repeat the name.
             _ if shown(name) != name => "left out; expected the name of a setting".to_string(),
+            (_, Err(SpecError::OwnedSetting { why, .. })) => format!("left out, because it belongs to pgstead ({why})"),
             (_, Err(error)) => format!("left out: {error}"),
             ("wal_keep_size" | "wal_keep_segments", _) => "left out, because slots keep the members' WAL".to_string(),
             (other, Ok(())) if is_of_host(other) && !has("archive_command archive_timeout", other) => {
@@ -83,7 +84,11 @@ pub(super) fn note_consequences(spec: &ClusterSpec, notes: &mut Notes) {
         notes.add("pg_cron", "its jobs cannot log in on localhost; set cron.use_background_workers = \"on\"");
     }
     if spec.setting(ARCHIVE_COMMAND).is_some() {
-        note(notes, ARCHIVE_COMMAND, "it is kept, but its tool must learn the member's new data directory and socket");
+        let name = &spec.name;
+        let text = format!(
+            "it is kept, but its tool must find the data and the socket in clusters/{name} of the node's data_dir"
+        );
+        note(notes, ARCHIVE_COMMAND, &text);
     }
 }
 
