@@ -2,6 +2,7 @@
 
 mod credentials;
 mod location;
+mod loss;
 mod moment;
 mod note;
 mod policy;
@@ -9,6 +10,7 @@ mod recovery_key;
 
 pub use credentials::Credentials;
 pub use location::{AccessKey, Location, Place, Service};
+pub use loss::{Loss, LossFilter, LossId, LossKind, Losses, LostObject, MANY_ROWS, NeededTables, ROWS_LEAST};
 pub use moment::Moment;
 pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};

@@ -1,0 +1,167 @@
+//! Transactions that have destroyed data, as a search of a repository's WAL lists them.
+
+use super::{Moment, Restorable};
+use crate::{ClusterId, Lsn, Position, Timeline};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// The position just before a loss, written like `2-3A0F5C8`. It is the same in every search and every repository.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct LossId(pub Position);
+
+impl fmt::Display for LossId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:X}-{:X}", self.0.timeline.0, self.0.lsn.0)
+    }
+}
+
+impl FromStr for LossId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = text.split_once('-').and_then(|(timeline, lsn)| {
+            let timeline = Timeline(u32::from_str_radix(timeline, 16).ok()?);
+            Some(Self(Position { timeline, lsn: Lsn(u64::from_str_radix(lsn, 16).ok()?) }))
+        });
+        parsed.ok_or_else(|| {
+            let text: String = text.chars().take(60).collect();
+            format!("{text:?} is not the id of a loss; expected one from `pgstead backup find`, such as 2-3A0F5C8")
+        })
+    }
+}
+
+impl From<LossId> for String {
+    fn from(id: LossId) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for LossId {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// One committed transaction that has destroyed data.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Loss {
+    pub id: LossId,
+    /// The cluster whose WAL has it. Before a major upgrade, that is the old cluster.
+    pub cluster: ClusterId,
+    /// The time of the commit.
+    pub at: Moment,
+    /// The lower 32 bits of the transaction's id, as the WAL has them.
+    pub xid: u32,
+    /// The objects that match the search, the worst first.
+    pub objects: Vec<LostObject>,
+    /// The number of further objects that match and are not listed.
+    pub objects_left_out: u64,
+}
+
+impl Loss {
+    /// A restore that stops here has the data.
+    pub fn before(&self) -> Position {
+        self.id.0
+    }
+}
+
+/// What a transaction did, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LossKind {
+    DropDatabase,
+    DropSchema,
+    DropTable,
+    Truncate,
+    Delete,
+    Update,
+    /// The table has a new file, as after a change of a column's type, `VACUUM FULL` or `CLUSTER`.
+    Rewrite,
+}
+
+impl LossKind {
+    pub fn is_drop(self) -> bool {
+        matches!(self, Self::DropDatabase | Self::DropSchema | Self::DropTable)
+    }
+}
+
+impl fmt::Display for LossKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::DropDatabase => "drop database",
+            Self::DropSchema => "drop schema",
+            Self::DropTable => "drop table",
+            Self::Truncate => "truncate",
+            Self::Delete => "delete",
+            Self::Update => "update",
+            Self::Rewrite => "rewrite",
+        })
+    }
+}
+
+/// A table, a schema or a database, with the names that it had just before the loss. Names are not quoted.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LostObject {
+    pub kind: LossKind,
+    pub database: String,
+    /// `None` for a database.
+    pub schema: Option<String>,
+    /// `None` for a database or a schema.
+    pub table: Option<String>,
+    /// It tells apart two objects that had the same name.
+    pub oid: u32,
+    /// Counted for a delete or an update. Otherwise the estimate in `pg_class.reltuples`, if the table had one.
+    pub rows: Option<u64>,
+    /// The tables of which this one is a partition or a child, each as `schema.name`, the nearest first.
+    pub parents: Vec<String>,
+    /// The table's earlier and later names, each as `schema.name`.
+    pub other_names: Vec<String>,
+}
+
+/// The losses that a search lists. All given conditions must hold.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct LossFilter {
+    pub database: Option<String>,
+    pub schema: Option<String>,
+    /// `name` or `schema.name`, not quoted: of the table or a parent, at any time. It also finds the drop of the table's database.
+    pub table: Option<String>,
+    pub since: Option<Moment>,
+    pub until: Option<Moment>,
+    /// The least number of deleted or updated rows in one table. By default [`MANY_ROWS`], or half of a smaller table.
+    pub rows_min: Option<u64>,
+}
+
+/// A delete or an update of this many rows of one table is a loss.
+pub const MANY_ROWS: u64 = 1000;
+/// No search lists a delete or an update of fewer rows.
+pub const ROWS_LEAST: u64 = 10;
+
+/// The result of a search.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Losses {
+    /// Newest first.
+    pub losses: Vec<Loss>,
+    /// Older losses may match too, and are not listed.
+    pub is_cut: bool,
+    /// The times that were searched, oldest first.
+    pub searched: Vec<Restorable>,
+    /// One sentence for each part of the WAL or of a backup that could not be read. Losses may be missing then.
+    pub warnings: Vec<String>,
+}
+
+/// Data that a table recovery needs from a backup. Names are those at the stop, not quoted.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct NeededTables {
+    /// `None` for every database.
+    pub database: Option<String>,
+    /// All tables of these schemas.
+    pub schemas: Vec<String>,
+    /// Each is `name` or `schema.name`. A name without a schema stands for that table in every schema.
+    pub tables: Vec<String>,
+    /// All tables of the database. With none of the three, only the catalogs are needed.
+    pub is_whole_database: bool,
+}
