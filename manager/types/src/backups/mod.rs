@@ -7,6 +7,7 @@ mod moment;
 mod note;
 mod policy;
 mod recovery_key;
+mod table_recovery;
 
 pub use credentials::Credentials;
 pub use location::{AccessKey, Location, Place, Service};
@@ -15,6 +16,7 @@ pub use moment::Moment;
 pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};
 pub use recovery_key::RecoveryKey;
+pub use table_recovery::{LeftOut, Objects, RecoveryReport, Rename, Returned, TableName, Wanted};
 
 use crate::{BackupId, Bytes, ClusterId, Epoch, Lsn};
 use serde::{Deserialize, Serialize};
