@@ -6,7 +6,7 @@ use crate::schema::ToSchema;
 use pgstead_types::OperationId;
 use pgstead_types::record::{
     ClusterRecord, Leadership, MemberAction, MemberRecord, MemberStage, OperationKind, OperationRecord, OperationState,
-    Record, Standing,
+    Record, RecoveryStage, Standing, TableRecovery,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,9 @@ pub struct OperationView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild|checksums)$")]
     pub member_action: Option<MemberAction>,
+    /// It is a table recovery. Its kind is `update_cluster`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovers_tables: bool,
     /// Kept even after the cluster is removed.
     pub cluster: ClusterRef,
     pub started_at: String,
@@ -57,12 +60,14 @@ impl OperationView {
         let (kind, member_action) = match operation.kind {
             OperationKind::Member(MemberAction::Rebuild) => (OperationKind::MoveMember, Some(MemberAction::Rebuild)),
             OperationKind::Member(action) => (OperationKind::RestartCluster, Some(action)),
+            OperationKind::RecoverTables => (OperationKind::UpdateCluster, None),
             kind => (kind, None),
         };
         Self {
             id: operation.id,
             kind,
             member_action,
+            recovers_tables: operation.kind == OperationKind::RecoverTables,
             cluster: ClusterRef { id: operation.cluster, name: operation.cluster_name.clone() },
             started_at: operation.started_at.to_string(),
             state,
@@ -77,6 +82,11 @@ impl OperationView {
                 }
                 OperationKind::MoveMember => describe_move(cluster, operation.id),
                 OperationKind::Member(_) => describe_by_hand(cluster, operation.id),
+                OperationKind::RecoverTables => match cluster.running_recovery() {
+                    Some(TableRecovery { stage: RecoveryStage::Committing { .. }, .. }) => "committing".to_string(),
+                    Some(recovery) => format!("recovering {} through a temporary copy", recovery.asked.wanted),
+                    None => "it is over".to_string(),
+                },
                 kind => describe_progress(kind, cluster),
             }),
         }
@@ -84,7 +94,8 @@ impl OperationView {
 
     /// The kind as the record has it.
     pub fn exact_kind(&self) -> OperationKind {
-        self.member_action.map_or(self.kind, OperationKind::Member)
+        let kind = if self.recovers_tables { OperationKind::RecoverTables } else { self.kind };
+        self.member_action.map_or(kind, OperationKind::Member)
     }
 
     pub fn ended(&self) -> bool {

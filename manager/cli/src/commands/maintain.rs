@@ -126,6 +126,7 @@ mod tests {
             id,
             kind: OperationKind::Switchover,
             member_action: None,
+            recovers_tables: false,
             cluster: ClusterRef { id: cluster, name: "app".to_string() },
             started_at: String::new(),
             state: OperationStateView::Failed,

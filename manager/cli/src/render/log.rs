@@ -5,7 +5,7 @@ use crate::plain::one_line;
 use pgstead_api::view::{EventView, OperationView};
 
 fn kind(view: &OperationView) -> String {
-    view.member_action.map_or_else(|| words(&view.kind), |action| format!("{} member", action.as_str()))
+    view.member_action.map_or_else(|| words(&view.exact_kind()), |action| format!("{} member", action.as_str()))
 }
 
 fn state(view: &OperationView) -> String {

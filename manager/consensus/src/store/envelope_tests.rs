@@ -239,6 +239,8 @@ fn of_backups() -> [Command; 4] {
         verifiers: None,
         drill: true,
         sql: None,
+        recovers: None,
+        snapshot: None,
     };
     let end = Command::EndRestore {
         at,
@@ -326,6 +328,7 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginOperator { .. } => "begin_operator",
         Command::Image { .. } => "image",
         Command::Pause { .. } => "pause",
+        Command::TableRecovery { .. } => "table_recovery",
         Command::Maintenance { .. } => "maintenance",
         Command::CreateStandby { .. } => "create_standby",
         Command::ChangeLeader { .. } => "change_leader",

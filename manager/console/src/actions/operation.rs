@@ -84,6 +84,7 @@ fn title(kind: OperationKind, purpose: &str) -> &'static str {
         OperationKind::MoveMember => "Move",
         OperationKind::RollBackCluster => "Rollback",
         OperationKind::UpgradeCluster => "Major upgrade",
+        OperationKind::RecoverTables => "Table recovery",
         OperationKind::Member(MemberAction::Restart) => "Restart of a member",
         OperationKind::Member(MemberAction::Stop) => "Stop of a member",
         OperationKind::Member(MemberAction::Start) => "Start of a member",

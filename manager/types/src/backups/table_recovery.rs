@@ -9,7 +9,7 @@ const NAME_BYTES_MAX: usize = 63;
 /// The record holds the request.
 const TABLES_MAX: usize = 100;
 /// The record holds each cluster's last report.
-const REPORT_BYTES_MAX: usize = 128 << 10;
+const REPORT_BYTES_MAX: usize = 64 << 10;
 
 /// The objects to bring back, by the names that they had at the recovery's target. All names are exact, and without quotes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -149,6 +149,7 @@ words! {
         RepositoryRemoved = "repository_removed",
         RestoreFromOlderBackup = "restore_from_older_backup",
         RestoredPreparedTransactions = "restored_prepared_transactions",
+        TableRecoveryEnded = "table_recovery_ended",
 
         // Nodes
         DeploymentFounded = "deployment_founded",

@@ -27,7 +27,7 @@ listed! {
         Deletion, Switchover, Restart, MinorUpgrade, Following, Seal, Creation, FirstCopy, Drill, ScheduledSwitchover, PlannedRestart,
         Move, Update, UnprovenSettings, Surplus, UnsettledMembers, SyncSetChange, Rollback, Aside, Conversion, MinorRehearsal,
         Followers, Guests, CaRotation, PasswordChange, Sleep, NoLeader, Pause,
-        ByHand, Stopped, HostAway,
+        ByHand, Stopped, HostAway, TableRecovery,
     }
 }
 
@@ -69,6 +69,7 @@ listed! {
         ByHand,
         /// A host in maintenance may go down.
         HostGoes,
+        RecoverTables,
     }
 }
 
@@ -78,38 +79,39 @@ impl Activity {
     fn blocks(self, request: Request) -> bool {
         let (x, o) = (true, false);
         let row: [bool; Request::ALL.len()] = match self {
-            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use  Reb  Una  Han  Hos
-            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
-            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x],
-            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x],
-            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x,   o,   x,   x],
-            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x,   o,   x,   o],
-            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
-            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x,   o,   x,   x],
-            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o],
-            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
-            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
-            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
-            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o,   o,   o],
-            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o,   o,   o],
-            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
-            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o],
-            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o,   o,   o],
-            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o,   o,   o],
-            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x,   o,   x,   o],
-            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x,   o,   o,   o],
-            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
-            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
-            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
-            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o,   o,   o,   o],
-            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
-            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
-            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   o],
-            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   o],
-            Self::Pause               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o],
-            Self::ByHand              => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x],
-            Self::Stopped             => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   o,   x,   x,   o,   o,   x,   o,   o,   o],
-            Self::HostAway            => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   o,   o,   x,   o,   o,   x,   o,   o,   o],
+            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use  Reb  Una  Han  Hos  Rec
+            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x],
+            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x,   o],
+            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x,   o],
+            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x,   o,   x,   x,   o],
+            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x,   o,   x,   o,   x],
+            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x],
+            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x,   o,   x,   x,   x],
+            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o],
+            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o,   x],
+            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   o],
+            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o,   o,   o,   o],
+            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o,   o,   o,   o],
+            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   o],
+            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o,   o,   o,   o],
+            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o,   o,   o,   o],
+            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x,   o,   x,   o,   x],
+            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x,   o,   o,   o,   x],
+            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o],
+            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   o],
+            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o,   o,   o,   o,   o],
+            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   o],
+            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   o],
+            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   o,   o],
+            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   o,   o],
+            Self::Pause               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
+            Self::ByHand              => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x,   o],
+            Self::Stopped             => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   o,   x,   x,   o,   o,   x,   o,   o,   o,   o],
+            Self::HostAway            => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   o,   o,   x,   o,   o,   x,   o,   o,   o,   o],
+            Self::TableRecovery       => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   x,   x,   o,   o,   o,   x,   o,   o,   o,   x],
         };
         row[request as usize]
     }
@@ -146,6 +148,7 @@ impl Activity {
             Self::ByHand => !cluster.planned.by_hand.running.is_empty(),
             Self::Stopped => !cluster.planned.by_hand.stopped.is_empty(),
             Self::HostAway => !cluster.planned.by_hand.away.is_empty(),
+            Self::TableRecovery => cluster.running_recovery().is_some(),
             Self::Pause => cluster.planned.pause.is_some() || cluster.planned.paused_with_deployment,
         }
     }
@@ -181,6 +184,7 @@ impl Activity {
             Self::ByHand => "an operation on one member is under way",
             Self::Stopped => "a member is stopped",
             Self::HostAway => "a member's host is in maintenance, or shuts down",
+            Self::TableRecovery => "a table recovery is under way",
             Self::NoLeader => "the cluster has no confirmed leader now",
             Self::Pause => "the cluster is paused",
         }
@@ -208,6 +212,7 @@ impl Activity {
             }
             Self::Restart | Self::PlannedRestart => cancel(format!("with `pgstead cluster restart {name} --cancel`")),
             Self::MinorUpgrade => cancel(format!("with `pgstead cluster upgrade {name} --cancel`")),
+            Self::TableRecovery => cancel(format!("with `pgstead cluster recover {name} --cancel`")),
             Self::Move => match cluster.moving.and_then(|moving| cluster.members.get(&moving.member)) {
                 Some(member) => cancel(format!("with `pgstead member move {} --cancel`", member.name)),
                 None => "the old member has left, so the move ends by itself within a minute".to_string(),

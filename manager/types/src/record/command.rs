@@ -285,6 +285,13 @@ pub enum Command {
         node: NodeId,
         step: super::state::maintenance::MaintenanceStep,
     },
+    /// One step of the table recovery that `RestoreCluster` has begun. It needs the format version [`super::OPERATOR`].
+    TableRecovery {
+        at: WallTime,
+        cluster: ClusterId,
+        operation: OperationId,
+        step: super::state::table_recovery::RecoveryStep,
+    },
     /// Another command, with the sender of the request that caused it.
     Requested {
         by: Requester,

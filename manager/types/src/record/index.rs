@@ -41,7 +41,8 @@ fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
         (cluster.is_confirmed() && cluster.deleted().is_none() && cluster.lacks_extras()).then_some(Key::LacksExtras),
     );
     let is_in_rollback = cluster.takes_place.is_some() || cluster.aside.is_some();
-    if is_in_rollback || cluster.following.is_some() || !cluster.guests.is_empty() {
+    let is_in_recovery = cluster.running_recovery().is_some() || cluster.recovers().is_some();
+    if is_in_rollback || is_in_recovery || cluster.following.is_some() || !cluster.guests.is_empty() {
         keys.insert(Key::Paired);
     }
     if !cluster.spec.autoscale.is_off() || cluster.spec.volume_limit.is_some() {

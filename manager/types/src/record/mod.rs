@@ -26,7 +26,7 @@ pub use exposure::{Exposed, ExposedKind};
 pub use node_loads::NodeLoad;
 pub use refusal::Refusal;
 pub use state::by_hand::{ActionCheck, ByHand, ByHandStep, MemberAction, MemberOperation, MemberStage};
-pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
+pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted};
 pub use state::extras::{Duty, ExtraStep, Extras};
 pub use state::follower_change::{FollowerChange, HandoverStep};
 pub use state::following::{
@@ -47,10 +47,11 @@ pub use state::pending_requests::{
     Aside, Deleted, PastSwitchover, Planned, PreviousEnvironment, Restart, ScheduledSwitchover, Switchover, TakesPlace,
     Unproven,
 };
-pub use state::repository::{CatchUp, Drilled, Proven, RepositoryRecord, Restored};
+pub use state::repository::{CatchUp, Drilled, Proven, RepositoryRecord, Restored, Seed};
 pub use state::secrets::{ClusterSecrets, RolePasswords};
 pub use state::sessions::KeptSessions;
 pub use state::sources::{Import, Promotion};
+pub use state::table_recovery::{Recovers, RecoveryStage, RecoveryStep, TableRecovery};
 pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
 pub use transitions::cancellation::Cancellable;
@@ -313,7 +314,7 @@ impl Record {
     pub fn cluster_of_member(&self, member: MemberId) -> Option<&ClusterRecord> {
         self.clusters_with(Key::Member(member)).next()
     }
-    /// The clusters that take part in a rollback, follow a source, or feed a standby cluster.
+    /// The clusters that take part in a rollback or a table recovery, follow a source, or feed a standby cluster.
     pub fn paired_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
         self.clusters_with(Key::Paired)
     }

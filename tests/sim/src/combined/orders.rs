@@ -8,10 +8,11 @@ use crate::rng::Rng;
 use crate::world::{Event, World, machine_of};
 use pgstead_core::{PlacementRequest, obstacle_to_restart, running_versions};
 use pgstead_types::autoscale::{Autoscale, Bounds, Mode, Target};
+use pgstead_types::backups::{Objects, Wanted};
 use pgstead_types::record::minor_version::{MinorChange, MinorPhase, MinorUpgrade};
 use pgstead_types::record::{
     Activity, Cancellable, ClusterChange, ClusterRecord, Command, Deleted, FollowerChange, HandoverStep,
-    MaintenanceStep, MemberAction, MemberRecord, NodeService, PauseChange, Restored, ScheduledSwitchover,
+    MaintenanceStep, MemberAction, MemberRecord, NodeService, PauseChange, Recovers, Restored, ScheduledSwitchover,
 };
 use pgstead_types::resources::Cpus;
 use pgstead_types::sleep::{SleepAfter, SleepStep};
@@ -39,7 +40,7 @@ macro_rules! orders {
 orders! {
     Delete Switchover ScheduleSwitchover Restart PlanRestart Settings Members Warm Move Drain LoseHost MinorUpgrade MajorUpgrade
     RollBack Demote Drill AddFollower RotateCa ChangePassword Sleep Autoscale Rebalance Home Cancel
-    Pause HostRule RestartMember StopMember RebuildMember Maintain ShutDown
+    Pause HostRule RestartMember StopMember RebuildMember Maintain ShutDown Recover
 }
 
 impl Order {
@@ -67,6 +68,7 @@ impl Order {
             Activity::ByHand => Self::RebuildMember,
             Activity::Stopped => Self::StopMember,
             Activity::HostAway => Self::Maintain,
+            Activity::TableRecovery => Self::Recover,
         }
     }
 
@@ -166,7 +168,12 @@ impl Requests<'_> {
             Order::Demote => {
                 ClusterChange::Handover { step: HandoverStep::Demote { operation, to: "dr".into(), successor: None } }
             }
-            Order::Drill => return self.begin_drill(cluster),
+            Order::Drill => return self.begin_drill(cluster, None),
+            Order::Recover => {
+                let wanted = Wanted { database: "app".into(), objects: Objects::Database, rename: None };
+                let asked = Recovers { operation, into: cluster.id, wanted, dry_run: false };
+                return self.begin_drill(cluster, Some(Box::new(asked)));
+            }
             Order::AddFollower => {
                 let change = FollowerChange::Add { name: "dr".into(), certificate_pem: String::new() };
                 return Ok(Command::Follower { at, cluster: cluster.id, change });
@@ -261,7 +268,7 @@ impl Requests<'_> {
         Ok(ClusterChange::MinorVersion { minor: MinorChange::Begin(Box::new(upgrade)) })
     }
 
-    fn begin_drill(&mut self, of: &ClusterRecord) -> Result<Command, String> {
+    fn begin_drill(&mut self, of: &ClusterRecord, recovers: Option<Box<Recovers>>) -> Result<Command, String> {
         let spec = single(&of.spec, self.free_name(of, "drill")?);
         let cluster = self.new_cluster(of, spec, PlacementRequest::Restore { of: of.id, major: of.postgres_major })?;
         let restored = Restored {
@@ -278,6 +285,8 @@ impl Requests<'_> {
             verifiers: None,
             drill: true,
             sql: None,
+            recovers,
+            snapshot: None,
         };
         Ok(Command::RestoreCluster { at: self.observed.wall, cluster, restored, takes_place: None })
     }

@@ -41,13 +41,15 @@ pub(super) fn settings(record: &Record) -> Record {
     }
 }
 
-/// The other side of a rollback or an upgrade, whose record the cluster's members read.
+/// The other side of a rollback, an upgrade or a table recovery, whose record the cluster's members read.
 pub(super) fn partners(cluster: &ClusterRecord) -> impl Iterator<Item = ClusterId> {
     let source = match cluster.source() {
         Some(Source::Cluster(id)) => Some(*id),
         _ => None,
     };
-    source.into_iter().chain(cluster.aside.map(|aside| aside.to))
+    let copy = cluster.running_recovery().map(|recovery| recovery.copy);
+    let recovery = copy.or(cluster.recovers().map(|asked| asked.into));
+    source.into_iter().chain(cluster.aside.map(|aside| aside.to)).chain(recovery)
 }
 
 fn repositories(cluster: &ClusterRecord) -> impl Iterator<Item = &String> {

@@ -6,7 +6,7 @@ use super::following::{Following, Seal};
 use super::leadership::{EpochConfig, EpochReason, ForcedEpoch, HistoryEntry, Leadership, LogFetch, Recovered};
 use super::member::{Departed, MemberRecord, Moving, is_false};
 use super::pending_requests::{Aside, Deleted, Planned, Restart, Switchover, TakesPlace, Unproven};
-use super::repository::{CatchUp, Restored};
+use super::repository::{CatchUp, Restored, Seed};
 use super::secrets::ClusterSecrets;
 use super::sessions::KeptSessions;
 use crate::autoscale::Scaled;
@@ -197,15 +197,6 @@ pub struct Forked {
     /// In a rollback, the password hashes of the replaced cluster, by role. They override the passwords in the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verifiers: Option<BTreeMap<String, Secret>>,
-}
-
-/// A snapshot of a standby of the source cluster, from which a standby of the fork starts. It was taken before the fork's main snapshot
-/// ([`Forked::snapshot`]), so its WAL is a prefix of that snapshot's WAL.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Seed {
-    /// The standby of the fork's source cluster whose volume was snapshotted.
-    pub member: MemberId,
-    pub snapshot: SnapshotId,
 }
 
 /// A cluster's ports, which are the same on every node. In a rollback, the gateways' ports move to the new cluster together with the name.

@@ -24,3 +24,4 @@ mod reservation;
 pub(super) mod secrets;
 pub(super) mod sessions;
 pub(super) mod sources;
+pub(super) mod table_recovery;

@@ -35,6 +35,8 @@ pub enum OperationKind {
     UndeleteCluster,
     /// Released clients cannot parse this kind, so the API shows another.
     Member(super::by_hand::MemberAction),
+    /// The API shows another kind for this one too.
+    RecoverTables,
 }
 
 /// The failure of every operation that an operator has cancelled. Released builds know no other end than success and failure.

@@ -71,6 +71,9 @@ pub struct Planned {
     /// version [`crate::record::OPERATOR`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub updates: Vec<(OperationId, Vec<String>)>,
+    /// The running or last table recovery. It needs the format version [`crate::record::OPERATOR`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Box<super::table_recovery::TableRecovery>>,
 }
 
 /// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.

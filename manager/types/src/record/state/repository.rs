@@ -1,7 +1,7 @@
 //! The recorded state of backup repositories, restores and restore drills.
 
 use crate::backups::{Location, Moment};
-use crate::{BackupId, Bytes, ClusterId, Position, RepositoryId, Secret, Timeline, WallTime};
+use crate::{BackupId, Bytes, ClusterId, MemberId, Position, RepositoryId, Secret, SnapshotId, Timeline, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -52,9 +52,30 @@ pub struct Restored {
     /// A query from the user that the restore drill runs on the restored data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sql: Option<String>,
+    /// The restore is the temporary copy of a table recovery. `drill` is then set too. It needs the format version
+    /// [`crate::record::OPERATOR`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovers: Option<Box<super::table_recovery::Recovers>>,
+    /// The first member begins with this snapshot of the source, on its own node. If it is unusable, `backup` is fetched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Seed>,
+}
+
+/// A snapshot of a member of the source cluster, from which a member of a copy starts. A standby of a fork starts from one that was taken
+/// before the fork's main snapshot, so its WAL is a prefix of that snapshot's WAL.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Seed {
+    /// The member of the source cluster whose volume was snapshotted.
+    pub member: MemberId,
+    pub snapshot: SnapshotId,
 }
 
 impl Restored {
+    /// True for a real restore drill. It must fail where another restore tries again, or uses an older backup.
+    pub fn tests_backup(&self) -> bool {
+        self.drill && self.recovers.is_none()
+    }
+
     /// The space that the restore is expected to take: the files, the WAL, and as much again for what replay adds.
     pub fn room(&self) -> Bytes {
         Bytes(self.size.0 + 2 * self.wal.0)

@@ -102,6 +102,8 @@ fn a_worker_sees_that_a_foreign_cluster_restores_the_backups_of_its_own() {
         verifiers: None,
         drill: false,
         sql: None,
+        recovers: None,
+        snapshot: None,
     });
     let worker = excerpt_of(&record, 1);
     assert!(!worker.clusters.contains_key(&TWIN) && worker.is_restored_from(APP, "near"));

@@ -212,6 +212,8 @@ fn a_drill_needs_no_room_and_a_restore_does() {
             verifiers: None,
             drill,
             sql: None,
+            recovers: None,
+            snapshot: None,
         };
         let cluster = new_cluster(record, 1, json!({}));
         apply(record, Command::RestoreCluster { at: AT, cluster, restored, takes_place: None })

@@ -127,10 +127,14 @@ impl Record {
             Command::RollBackCluster { at, cluster, forked, takes_place } => {
                 self.begin_rollback(*at, cluster, Origin::Fork(forked), takes_place)?;
             }
-            Command::RestoreCluster { at, cluster, restored, takes_place } => match takes_place {
-                Some(place) => self.begin_rollback(*at, cluster, Origin::Backup(restored), place)?,
-                None => self.create_cluster(*at, cluster, Some(Origin::Backup(restored)))?,
+            Command::RestoreCluster { at, cluster, restored, takes_place } => match (&restored.recovers, takes_place) {
+                (Some(asked), _) => self.begin_recovery(*at, cluster, restored, asked)?,
+                (None, Some(place)) => self.begin_rollback(*at, cluster, Origin::Backup(restored), place)?,
+                (None, None) => self.create_cluster(*at, cluster, Some(Origin::Backup(restored)))?,
             },
+            Command::TableRecovery { at, cluster, operation, step } => {
+                self.take_recovery_step(*at, *cluster, *operation, step)?
+            }
             Command::EndRestore { at, cluster, deletion, end } => self.end_restore(*at, *cluster, *deletion, end)?,
             Command::NoteBackups { at, cluster, note } => self.note_backups(*at, *cluster, note)?,
             Command::AddRepository { at, repository } => self.add_repository(*at, repository)?,
@@ -146,6 +150,7 @@ impl Record {
                 self.change_cluster(*at, *cluster, *revision, change)?;
                 self.note_shared_certificate(change);
                 self.note_former_nodes(*cluster);
+                self.end_recovery_of_deleted(*at, *cluster)?;
             }
             Command::ChangeLeader { at, cluster, revision, change, evidence } => {
                 self.change_cluster_with(*at, *cluster, *revision, change, evidence)?;

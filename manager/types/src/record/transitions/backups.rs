@@ -5,7 +5,7 @@ use crate::codes::EventKind;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::event_data::EventData;
 use crate::record::state::repository::{Drilled, Proven, RepositoryRecord, Restored};
-use crate::record::{ClusterChange, ClusterRecord, Record, Refusal, Source};
+use crate::record::{ClusterChange, ClusterRecord, Record, RecoveryStep, Refusal, Source};
 use crate::spec::{ClusterSpec, check_name};
 use crate::{ClusterId, OperationId, WallTime};
 
@@ -131,6 +131,10 @@ impl Record {
     ) -> Result<(), Refusal> {
         let cluster = self.clusters.get(&id).cloned().ok_or_else(|| not_found("cluster", id))?;
         let restored = cluster.restoring().ok_or_else(|| conflict("the cluster is not being restored"))?;
+        if let Some(asked) = &restored.recovers {
+            let step = RecoveryStep::End { failure: end.failure.clone(), report: None };
+            return self.take_recovery_step(at, asked.into, asked.operation, &step);
+        }
         if self.pending_rollback_of(id).is_some() {
             return Err(conflict("another cluster is about to take its place"));
         }

@@ -46,6 +46,8 @@ impl Command {
             Self::Access { change: AccessChange::Sso { .. } | AccessChange::LogIn { .. }, .. } => {
                 (OPERATOR, "single sign-on")
             }
+            Self::RestoreCluster { restored, .. } if restored.recovers.is_some() => (OPERATOR, "a table recovery"),
+            Self::TableRecovery { .. } => (OPERATOR, "a table recovery"),
             Self::Pause { .. } => (OPERATOR, "a pause"),
             Self::Maintenance { .. } => (OPERATOR, "the maintenance of a host"),
             Self::ChangeCluster {

@@ -60,6 +60,7 @@ mod sources;
 mod spread_exposure;
 mod sso;
 mod sync_set;
+mod table_recovery;
 mod token_events;
 mod trust;
 mod update_spec;
