@@ -87,6 +87,15 @@ fn plan_once(archive: &Archive, catalog: &Catalog, target: &Target) -> Result<Pl
         }
         Target::Transaction(xid) => search.at(commit(*xid)?.end),
         Target::BeforeTransaction(xid) => search.before_commit(*xid as u32, commit(*xid)?.begin),
+        Target::BeforeLoss(id) => {
+            // The same LSN on another timeline is another history, such as that of a fork.
+            let lsn = id.0.lsn;
+            let has_it = |span: &Span| catalog.chain.leads_through(id.0) && (span.from..=span.to).contains(&lsn);
+            match search.last(&catalog.runs, has_it, |record| record.begin == lsn || record.end == lsn)? {
+                Some(_) => search.at(lsn),
+                None => Err(search.refuse(&format!("the WAL in the repository has no loss {id}"))),
+            }
+        }
         Target::Named(wanted) => {
             let is_it = |record: &Record| matches!(&record.kind, Kind::Point { name, .. } if name == wanted);
             let found = search.last(&catalog.runs, |span| span.piece.points > 0, is_it)?;

@@ -7,7 +7,7 @@ use crate::spec_change::SpecChange;
 use crate::stores::StoreService;
 use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use async_trait::async_trait;
-use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
+use pgstead_types::backups::{BackupNote, Location, LossFilter, LossId, Losses, RecoveryKey, Target};
 use pgstead_types::{BackupId, ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,14 @@ pub trait BackupService: StoreService + Send + Sync {
         repository: Option<String>,
         id: BackupId,
     ) -> Result<Option<JobView>, Rejected>;
+    /// The newest `limit` transactions that have destroyed data, from all repositories that can be read.
+    async fn find_losses(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        filter: LossFilter,
+        limit: usize,
+    ) -> Result<Losses, Rejected>;
     /// Before a deletion. Returns a note for each repository that may not restore all commits.
     async fn send_last_wal(&self, cluster: ClusterId) -> Vec<BackupNote>;
     /// Adds an event, if every host knows that kind of entry.
@@ -187,6 +195,10 @@ pub struct RestoreBody {
     pub transaction: Option<u64>,
     /// Target: just before the commit of this transaction.
     pub before_transaction: Option<u64>,
+    /// Target: just before this loss, by the id from a search, such as `2-3A0F5C8`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub before: Option<LossId>,
     /// Target: the newest restore point of this name.
     pub named: Option<String>,
     /// Target: the end of this backup.
@@ -211,13 +223,14 @@ impl RestoreBody {
             self.position.map(Target::Position),
             self.transaction.map(Target::Transaction),
             self.before_transaction.map(Target::BeforeTransaction),
+            self.before.map(Target::BeforeLoss),
             self.named.clone().map(Target::Named),
             self.backup.map(Target::Backup),
         ];
         let mut named = targets.into_iter().flatten();
         match (named.next(), named.next()) {
             (target, None) => Ok(target),
-            _ => Err("the restore has several targets; expected one of at, position, transaction, before_transaction, named and backup".into()),
+            _ => Err("the restore has several targets; expected one of at, position, transaction, before_transaction, before, named and backup".into()),
         }
     }
 }

@@ -25,7 +25,7 @@ const USUAL_OPTIONS: &[(&str, &str)] = &[
     ("cluster adopt", "from-file patroni data-dir stop-source undo dry-run"),
     ("cluster create", "members memory postgres durability repository set file dry-run"),
     ("cluster import", "from-file logical members memory finish dry-run"),
-    ("cluster restore", "latest at named repository members dry-run"),
+    ("cluster restore", "latest at before named repository members dry-run"),
     ("cluster rollback", "to at undo cancel yes dry-run"),
     ("cluster update", "set unset members memory durability repository restart file dry-run"),
     ("cluster upgrade", "to minor rehearse undo cancel yes dry-run"),

@@ -6,11 +6,12 @@ use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, Ve
 use crate::percent::encode;
 use crate::stores::{Keep, PlanRemoval, RemoveBackups, RepairRepository, UpdateRepository};
 use crate::view::{
-    ArchiveView, BackupDetailView, JobView, PreviewView, ReachView, RemovalView, RepairView, RepositoryView,
-    RestorePointView, RestoreView,
+    ArchiveView, BackupDetailView, DataLossesView, JobView, PreviewView, ReachView, RemovalView, RepairView,
+    RepositoryView, RestorePointView, RestoreView,
 };
 use http::Method;
 use pgstead_types::BackupId;
+use pgstead_types::backups::LossFilter;
 
 fn slow(method: Method, path: &str) -> Ask<'_> {
     Ask { method, timeout: COPY_TIMEOUT, ..Ask::get(path) }
@@ -75,6 +76,27 @@ impl Client {
         let only = repository.map(|name| format!("?repository={}", encode(name))).unwrap_or_default();
         let id = id.map_or_else(|| "newest".to_string(), |id| id.to_string());
         parse(self.answer(slow(Method::GET, &format!("/v1/clusters/{}/backups/{id}{only}", encode(cluster)))).await?)
+    }
+
+    pub async fn losses(
+        &self,
+        cluster: &str,
+        repository: Option<&str>,
+        filter: &LossFilter,
+        limit: usize,
+    ) -> Result<DataLossesView, ClientError> {
+        let parameters = [
+            ("table", filter.table.clone()),
+            ("schema", filter.schema.clone()),
+            ("database", filter.database.clone()),
+            ("since", filter.since.map(|since| since.to_string())),
+            ("until", filter.until.map(|until| until.to_string())),
+            ("rows_min", filter.rows_min.map(|rows| rows.to_string())),
+            ("repository", repository.map(str::to_string)),
+        ];
+        let given = parameters.into_iter().filter_map(|(name, value)| Some(format!("&{name}={}", encode(&value?))));
+        let path = format!("/v1/clusters/{}/backups/losses?limit={limit}{}", encode(cluster), String::from_iter(given));
+        parse(self.answer(slow(Method::GET, &path)).await?)
     }
 
     pub async fn keep_backup(

@@ -10,7 +10,7 @@ use crate::view::{
     RangeView, ReachView, RemovalView, RepairView, RestoreView, RestoredView,
 };
 use async_trait::async_trait;
-use pgstead_types::backups::{BackupNote, Location, Moment, RecoveryKey, Target};
+use pgstead_types::backups::{BackupNote, Location, Loss, LossFilter, Losses, Moment, RecoveryKey, Target};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
 
@@ -83,6 +83,19 @@ impl BackupService for Fake {
     async fn verify_stored(&self, _: String, _: Option<String>, _: BackupId) -> Result<Option<JobView>, Rejected> {
         no_store()
     }
+    /// Only the filter's table counts.
+    async fn find_losses(
+        &self,
+        source: &str,
+        only: Option<&str>,
+        filter: LossFilter,
+        limit: usize,
+    ) -> Result<Losses, Rejected> {
+        self.archives_of(source, only)?;
+        let fits = |loss: &&Loss| filter.table.is_none() || loss.objects.iter().any(|it| it.table == filter.table);
+        let losses = Vec::from_iter(self.state().losses.iter().filter(fits).take(limit).cloned());
+        Ok(Losses { losses, ..Losses::default() })
+    }
     async fn send_last_wal(&self, _: ClusterId) -> Vec<BackupNote> {
         Vec::new()
     }
@@ -130,6 +143,7 @@ impl BackupService for Fake {
         let (source, archives) = self.archives_of(source, asked.repository.as_deref())?;
         let moment = match target {
             Some(Target::Time(moment)) => Some(moment),
+            Some(Target::BeforeLoss(id)) => self.state().losses.iter().find(|loss| loss.id == id).map(|loss| loss.at),
             _ => None,
         };
         let found = archives.iter().find_map(|archive| {

@@ -24,6 +24,8 @@ pub struct State {
     pub forwarded: Vec<String>,
     /// Each cluster's backups. While this is empty, the node refuses all requests about backups.
     pub archives: BTreeMap<pgstead_types::ClusterId, Vec<crate::view::ArchiveView>>,
+    /// The losses in every cluster's backups, newest first.
+    pub losses: Vec<pgstead_types::backups::Loss>,
     /// Keeps every backup running, with this progress.
     pub backup_progress: Option<String>,
     pub not_ready: Option<String>,

@@ -36,6 +36,7 @@ mod listed_roles;
 pub mod lock_outs;
 pub mod logical_imports;
 pub mod logins;
+pub mod losses;
 pub mod maintenance;
 pub mod members;
 pub mod mesh;
@@ -313,6 +314,8 @@ pub static ROUTES: &[Route] = &[
     backups::TAKE.with(Operator, Cluster, Controller, Leader, Job("take backup")),
     backups::SHOW.with(Viewer, Archive, Controller, Free, Nothing),
     backups::VERIFY.with(Operator, Archive, Controller, Postgres, Nothing),
+    // Like logs and queries, the answer has the names of tables.
+    losses::FIND.with(Operator, Archive, Controller, Free, Nothing),
     backups::KEEP.with(Operator, Archive, Controller, Free, Outside("keep backup")),
     backups::RELEASE.with(Owner, Archive, Controller, Free, Outside("stop keeping backup")),
     removals::CHECK.with(Owner, Archive, Controller, Free, Nothing),

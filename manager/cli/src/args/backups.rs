@@ -1,15 +1,15 @@
 //! `pgstead repository`, `pgstead backup` and `pgstead cluster restore`, as they are typed.
 
 use super::WaitArgs;
+use super::time_forms::moment;
 use crate::exit::Failure;
 use crate::secret_file;
 use clap::{Args, Subcommand};
-use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use pgstead_api::SpecChange;
 use pgstead_api::backups::RestoreBody;
 use pgstead_types::backups::{
-    BackupSchedule, Credentials, DrillSchedule, Location, Moment, RecoveryKey, RecoveryWindow,
+    BackupSchedule, Credentials, DrillSchedule, Location, LossId, Moment, RecoveryKey, RecoveryWindow,
 };
 use pgstead_types::memory::MemoryWanted;
 use pgstead_types::{BackupId, Lsn, WallTime};
@@ -171,6 +171,12 @@ pub enum BackupCommands {
         /// The id of the backup [default: the newest]
         backup: Option<BackupId>,
     },
+    /// Find the transactions that dropped, truncated or rewrote tables, or deleted or updated many rows
+    #[command(
+        after_help = "Names are given as Postgres stores them, without quotes. The cluster may have been deleted.\n\n\
+        Example:\n  pgstead backup find app --table orders --since 2h"
+    )]
+    Find(FindArgs),
     /// Read all backups and all WAL, even of a deleted cluster, and report what is damaged
     Verify(ArchiveArgs),
     /// Keep a backup until you undo that. Retention never deletes it
@@ -209,6 +215,33 @@ pub enum BackupCommands {
         #[command(flatten)]
         wait: WaitArgs,
     },
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct FindArgs {
+    #[command(flatten)]
+    pub of: ArchiveArgs,
+    /// Only this table and its partitions, by any name that it has had, such as orders or sales.orders
+    #[arg(long, value_name = "NAME")]
+    pub table: Option<String>,
+    /// Only this schema
+    #[arg(long, value_name = "NAME")]
+    pub schema: Option<String>,
+    /// Only this database
+    #[arg(long, value_name = "NAME")]
+    pub database: Option<String>,
+    /// Only commits from this time on: an age such as 2h, a local date, or a time as for `cluster restore --at`
+    #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
+    pub since: Option<WallTime>,
+    /// Only commits up to this time, in the same forms
+    #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
+    pub until: Option<WallTime>,
+    /// List deletes and updates of at least this many rows of a table, 10 or more [default: 1000, or half of a smaller table]
+    #[arg(long, value_name = "N")]
+    pub min_rows: Option<u64>,
+    /// List at most this many transactions, newest first
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    pub limit: usize,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -256,6 +289,9 @@ pub struct TargetArgs {
     /// Restore to just before the commit of this transaction
     #[arg(long, value_name = "XID")]
     pub before_transaction: Option<u64>,
+    /// Restore to just before this loss, by its id from `pgstead backup find`
+    #[arg(long, value_name = "LOSS")]
+    pub before: Option<LossId>,
     /// Restore to the newest restore point of this name
     #[arg(long, value_name = "POINT")]
     pub named: Option<String>,
@@ -267,34 +303,18 @@ pub struct TargetArgs {
 impl TargetArgs {
     /// A request with this target and nothing else.
     pub fn body(&self) -> RestoreBody {
-        let Self { at, position, transaction, before_transaction, named, backup } = self.clone();
+        let Self { at, position, transaction, before_transaction, before, named, backup } = self.clone();
         RestoreBody {
             at: at.map(|at| at.to_string()),
             position,
             transaction,
             before_transaction,
+            before,
             named,
             backup,
             ..RestoreBody::default()
         }
     }
-}
-
-/// A local time that a change of the clocks repeats or skips is refused.
-pub(super) fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> {
-    text.parse().or_else(|why: String| {
-        if let Some(time) = super::time_forms::parse(text, now, zone) {
-            return time;
-        }
-        let today = jiff::Timestamp::from_millisecond(now.0).map(|now| zone.to_datetime(now).date());
-        // jiff would ignore an offset or a zone here.
-        let is_plain = text.split_once(':').is_some_and(|(_, rest)| !rest.contains(['+', '-', '[']));
-        let local =
-            text.parse::<DateTime>().or_else(|_| Ok::<_, jiff::Error>(today?.to_datetime(text.parse::<Time>()?)));
-        let time = zone.to_ambiguous_timestamp(local.ok().filter(|_| is_plain).ok_or(why)?).unambiguous();
-        time.map(|time| Moment(time.as_microsecond()))
-            .map_err(|_| "the clocks were changed at that time; add the offset, such as +01".into())
-    })
 }
 
 #[derive(Args, Clone, Debug)]

@@ -1,9 +1,9 @@
 //! `pgstead cluster`, as it is typed.
 
-use super::backups::moment;
 use super::certificates::CertificateCommands;
 use super::create::CreateArgs;
 use super::spec_keys::{SpecKeyArgs, for_running_cluster};
+use super::time_forms::moment;
 use super::{ConnectionArgs, PasswordArgs, RestoreArgs, TargetArgs, WaitArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
@@ -310,7 +310,7 @@ pub struct ForkArgs {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(group = clap::ArgGroup::new("where").required(true)    .args(["to", "undo", "cancel", "at", "position", "transaction", "before_transaction", "named", "backup"]))]
+#[command(group = clap::ArgGroup::new("where").required(true)    .args(["to", "undo", "cancel", "at", "position", "transaction", "before_transaction", "before", "named", "backup"]))]
 pub struct RollbackArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]

@@ -1,6 +1,6 @@
 //! The start of `events --since`: an age, a date, or any time that a restore takes.
 
-use super::backups::moment;
+use super::time_forms::moment;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use pgstead_types::WallTime;

@@ -31,8 +31,25 @@ const FIXED: [(&str, i8); 17] = [
 const DATE_FORMATS: [&str; 4] =
     ["%a %b %d %H:%M:%S %Y", "%a %b %d %I:%M:%S %p %Y", "%a %d %b %Y %I:%M:%S %p", "%a %d %b %H:%M:%S %Y"];
 
+/// A local time that a change of the clocks repeats or skips is refused.
+pub(super) fn moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<Moment, String> {
+    text.parse().or_else(|why: String| {
+        if let Some(time) = parse(text, now, zone) {
+            return time;
+        }
+        let today = Timestamp::from_millisecond(now.0).map(|now| zone.to_datetime(now).date());
+        // jiff would ignore an offset or a zone here.
+        let is_plain = text.split_once(':').is_some_and(|(_, rest)| !rest.contains(['+', '-', '[']));
+        let local =
+            text.parse::<DateTime>().or_else(|_| Ok::<_, jiff::Error>(today?.to_datetime(text.parse::<Time>()?)));
+        let time = zone.to_ambiguous_timestamp(local.ok().filter(|_| is_plain).ok_or(why)?).unambiguous();
+        time.map(|time| Moment(time.as_microsecond()))
+            .map_err(|_| "the clocks were changed at that time; add the offset, such as +01".into())
+    })
+}
+
 /// `None` if the text has none of these forms.
-pub fn parse(text: &str, now: WallTime, local: &TimeZone) -> Option<Result<Moment, String>> {
+fn parse(text: &str, now: WallTime, local: &TimeZone) -> Option<Result<Moment, String>> {
     let now = Timestamp::from_millisecond(now.0).ok()?;
     let words: Vec<&str> = text.split_whitespace().collect();
     let time = match words.split_last()? {

@@ -1,4 +1,4 @@
-//! `pgstead backup create`, `list`, `show`, `verify`, `keep`, `mark` and `drill`.
+//! `pgstead backup create`, `list`, `show`, `find`, `verify`, `keep`, `mark` and `drill`.
 
 use super::{removal, restore};
 use crate::args::{ArchiveArgs, BackupCommands};
@@ -10,6 +10,7 @@ use pgstead_api::client::Client;
 use pgstead_api::stores::Keep;
 use pgstead_api::view::ArchiveView;
 use pgstead_api::{Code, SpecChange};
+use pgstead_types::backups::{LossFilter, Moment};
 
 pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
@@ -26,6 +27,19 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
         }
         BackupCommands::Show { of, backup } => {
             screen.show(&client.backup(&of.cluster, of.repository.as_deref(), *backup).await?, render::backup)
+        }
+        BackupCommands::Find(args) => {
+            let filter = LossFilter {
+                database: args.database.clone(),
+                schema: args.schema.clone(),
+                table: args.table.clone(),
+                since: args.since.map(Moment::from),
+                until: args.until.map(Moment::from),
+                rows_min: args.min_rows,
+            };
+            let found = client.losses(&args.of.cluster, args.of.repository.as_deref(), &filter, args.limit).await?;
+            screen.show(&found, render::losses)?;
+            found.warnings.iter().try_for_each(|warning| screen.warn(&format!("losses may be missing: {warning}")))
         }
         BackupCommands::Create { of, member, full } => {
             let take = async |repository: Option<String>, screen: &mut Screen<'_>| {

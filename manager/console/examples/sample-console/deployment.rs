@@ -4,9 +4,9 @@ use pgstead_api::Backend;
 use pgstead_api::fake::{Fake, Fleet, FleetState};
 use pgstead_api::view::{ArchiveView, BackupView, RangeView};
 use pgstead_types::access::tokens::{Role, Scope};
-use pgstead_types::backups::{ArchiveSeen, Location, Restorable};
+use pgstead_types::backups::{ArchiveSeen, Location, Loss, LossId, LossKind, LostObject, Restorable};
 use pgstead_types::record::{Drilled, Proven, Record, RepositoryRecord};
-use pgstead_types::{BackupId, RepositoryId, Secret, WallTime};
+use pgstead_types::{BackupId, ClusterId, Lsn, Position, RepositoryId, Secret, Timeline, WallTime};
 use std::sync::Arc;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -90,6 +90,24 @@ fn add_backups(fake: &Fake, state: FleetState, now: WallTime) {
             record.drills.entry(REPOSITORY.into()).or_default().insert(cluster.id, drilled);
         }
     }
+    let losses = [(5_i64, LossKind::DropTable, "invoices"), (31, LossKind::Delete, "sessions")];
+    fake.state().losses = Vec::from(losses.map(|(hours, kind, table)| Loss {
+        id: LossId(Position { timeline: Timeline(1), lsn: Lsn((256 - hours as u64) << 24) }),
+        cluster: ClusterId::from_u128(1),
+        at: ago(hours).into(),
+        xid: 90_000 - hours as u32,
+        objects: vec![LostObject {
+            kind,
+            database: "app".into(),
+            schema: Some("public".into()),
+            table: Some(table.into()),
+            oid: 16_400 + hours as u32,
+            rows: Some(48_211),
+            parents: Vec::new(),
+            other_names: Vec::new(),
+        }],
+        objects_left_out: 0,
+    }));
     fake.reset_to(&Arc::new(record));
     send_wal(fake, now);
 }

@@ -22,7 +22,7 @@ impl Action for Restore {
     const FORM: &'static str = "restore";
     const TITLE: &'static str = "Restore";
     const ABOUT: &'static str = "Restores the data as it was at one moment.";
-    const OPTIONS: &'static [&'static str] = &["at", "purpose", "name", "repository"];
+    const OPTIONS: &'static [&'static str] = &["at", "before", "purpose", "name", "repository"];
 
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let path = format!("/v1/clusters/{}", encode(name));
@@ -96,13 +96,23 @@ fn moment(fields: &Fields) -> Part<Option<WallTime>> {
     at.map(Some).ok_or_else(|| refusal(Code::Invalid, why))
 }
 
+/// The id of the loss whose link has opened the form. A moment that the visitor picks replaces it.
+fn loss(fields: &Fields) -> Option<&str> {
+    fields.given("before").filter(|_| fields.given("at").is_none())
+}
+
 fn restore_request(fields: &Fields) -> Part<Value> {
     let (at, repository) = (moment(fields)?.map(|at| at.to_string()), fields.given("repository"));
-    match (is_in_place(fields), &at) {
-        (true, None) => Err(refusal(Code::Invalid, "A rollback needs a moment; pick one on the timeline")),
-        (true, Some(_)) => Ok(json!({ "purpose": "in_place", "at": at, "repository": repository })),
-        (false, _) => Ok(json!({ "name": fields.given("name"), "at": at, "repository": repository })),
+    let mut body = match (is_in_place(fields), at.is_some() || loss(fields).is_some()) {
+        (true, false) => return Err(refusal(Code::Invalid, "A rollback needs a moment; pick one on the timeline")),
+        (true, true) => json!({ "purpose": "in_place", "at": at, "repository": repository }),
+        (false, _) => json!({ "name": fields.given("name"), "at": at, "repository": repository }),
+    };
+    // An older controller refuses the field, even with null.
+    if let Some(id) = loss(fields) {
+        body["before"] = id.into();
     }
+    Ok(body)
 }
 
 fn describe(proposal: &mut Proposal, source: &str, fields: &Fields) {
@@ -118,6 +128,9 @@ fn describe(proposal: &mut Proposal, source: &str, fields: &Fields) {
     }
     if let Ok(Some(at)) = moment(fields) {
         proposal.add_words(&["--at", &units::formatted(at, "%Y-%m-%dT%H:%M:%S%.fZ")]);
+    }
+    if let Some(id) = loss(fields) {
+        proposal.add_words(&["--before", id]);
     }
     if let Some(repository) = fields.given("repository") {
         proposal.add_words(&["--repository", repository]);
@@ -142,8 +155,12 @@ fn options(archives: &Part<Vec<ArchiveView>>, cluster: Option<&ClusterView>, fie
                 label.field {
                     "Moment, in UTC"
                     input #at type="datetime-local" step=(step) name="at" value=(fields.text("at"));
-                    small { "Click on a bar, or type. Empty means the newest state." }
+                    small {
+                        "Click on a bar, or type. Empty means "
+                        @if let Some(id) = fields.given("before") { "just before the loss " (id) "." } @else { "the newest state." }
+                    }
                 }
+                @if let Some(id) = fields.given("before") { input type="hidden" name="before" value=(id); }
                 @let repositories = listed.iter().map(|archive| &archive.repository);
                 (select("Repository", "repository", Some("any that reaches it"), repositories, fields.text("repository")))
             }

@@ -1,4 +1,4 @@
-//! The moments that can be restored, as bars on a common time axis, with backups, drills and gaps in the WAL.
+//! The moments that can be restored, as bars on a common time axis, with backups, drills, losses and gaps in the WAL.
 
 use super::states::Tone;
 use super::units::{self, DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS, ms_between, parse};
@@ -31,6 +31,7 @@ pub(crate) struct Track {
     ranges: Vec<(WallTime, WallTime)>,
     backups: Vec<WallTime>,
     drill: Option<WallTime>,
+    losses: Vec<WallTime>,
     tone: Tone,
     note: String,
 }
@@ -62,10 +63,16 @@ impl Track {
             label,
             backups: sound.filter_map(|backup| parse(&backup.finished_at)).collect(),
             drill: protection.and_then(|protection| parse(protection.proven_at.as_deref()?)),
+            losses: Vec::new(),
             ranges,
             tone,
             note,
         }
+    }
+
+    /// Marks the times of transactions that have destroyed data.
+    pub(crate) fn with_losses(self, losses: &[WallTime]) -> Self {
+        Self { losses: losses.to_vec(), ..self }
     }
 }
 
@@ -206,6 +213,9 @@ fn bar(track: &Track, axis: Axis) -> Markup {
                 rect.gap x=(x) y="1" width=(width) height="16" rx="3" {}
             }
             svg viewBox="0 0 100 18" preserveAspectRatio="none" { path.backup d=(backups) {} }
+            @for at in track.losses.iter().filter(|at| **at >= axis.from) {
+                rect.loss x=(percent(axis.place(*at).min(995))) width="3" height="18" { title { "Loss at " (full(*at)) " UTC" } }
+            }
             @if let Some(at) = track.drill.filter(|at| *at >= axis.from) {
                 circle.drill cx=(percent(axis.place(at).clamp(10, 990))) cy="9" r="4" {}
             }

@@ -235,6 +235,21 @@ async fn a_restore_goes_to_the_picked_moment_and_a_rollback_needs_the_name() {
 }
 
 #[tokio::test]
+async fn losses_are_marked_only_after_a_search_and_lead_to_a_restore() {
+    let fake = invent(5, 6, FleetState::Trouble);
+    let browser = Browser::admin(&fake).await;
+    for (query, marks) in [("", 0), ("?table=", 2), ("?table=invoices", 1), ("?table=other", 0)] {
+        let page = browser.get(&format!("/ui/clusters/analytics/backups{query}")).await.text;
+        assert_eq!(page.matches("class=\"loss\"").count(), marks, "{page}");
+        assert_eq!(page.contains("/ui/clusters/analytics/restore?before=1-FB000000"), marks > 0, "{page}");
+    }
+    let form = Form::open(&browser, "/ui/clusters/analytics/restore?before=1-FB000000").await;
+    assert_says(&form.page, &["pgstead cluster restore analytics analytics-restored --before 1-FB000000"]);
+    let progress = form.click_twice(&browser, &[]).await;
+    assert_says(&browser.get(&progress).await.text, &["The restore is under way."]);
+}
+
+#[tokio::test]
 async fn a_rebuild_needs_the_name_and_can_be_cancelled_and_a_maintenance_offers_its_next_step() {
     let fake = three_nodes();
     fake.apply(&Command::BeginOperator { at: WallTime::now() }).unwrap();

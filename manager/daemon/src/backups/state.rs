@@ -15,6 +15,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+/// A search for losses can use several processors, and the controller needs time for failovers. Further searches wait.
+const SEARCHES_MAX: usize = 2;
+
 /// The background work that backs up one cluster to one repository, with its shared state. Dropping this value cancels them.
 pub struct Running {
     pub keeper: Arc<Keeper>,
@@ -35,6 +38,8 @@ pub struct Backups {
     /// On the controller: the jobs of `backup remove`, and the lock that lets one run at a time.
     pub removals: Arc<Jobs<ArchiveView, SourceAndId>>,
     pub removal_turn: Arc<tokio::sync::Mutex<()>>,
+    /// On the controller: the permits of the searches for losses.
+    pub search_turns: Arc<tokio::sync::Semaphore>,
     /// A finding for each member that cannot keep WAL for a repository.
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
     /// A finding for each member and repository whose last WAL or delta cannot be sent.
@@ -57,6 +62,7 @@ impl Backups {
             verifications: Arc::new(Jobs::new()),
             removals: Arc::new(Jobs::new()),
             removal_turn: Arc::default(),
+            search_turns: Arc::new(tokio::sync::Semaphore::new(SEARCHES_MAX)),
             slot_findings: watch::Sender::default(),
             handover_findings: watch::Sender::default(),
             instances,

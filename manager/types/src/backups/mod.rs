@@ -42,6 +42,8 @@ pub enum Target {
     Transaction(u64),
     /// The restore stops before the commit of the transaction with this id.
     BeforeTransaction(u64),
+    /// The restore stops just before this loss, which a search has listed.
+    BeforeLoss(LossId),
     /// The restore stops at the newest restore point of this name.
     Named(String),
     /// The restore stops at the end of this base backup.

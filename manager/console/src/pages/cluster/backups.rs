@@ -1,10 +1,11 @@
 //! The moments to which a cluster can be restored, and its backups in each repository.
 
-use super::shell::{Shell, api_path};
+use super::losses;
+use super::shell::{Asked, Shell, api_path};
 use crate::buttons::Button;
 use crate::visit::{Part, Unread, Visit};
 use crate::widgets::{Card, Tone, Track, badge, empty, scrolling, timeline, timeline_legend, units};
-use axum::extract::Path;
+use axum::extract::{Path, Query};
 use axum::response::Response;
 use maud::{Markup, html};
 use pgstead_api::view::{ArchiveView, ClusterView};
@@ -22,21 +23,31 @@ pub(super) async fn read(visit: &Visit, shell: &Shell) -> Part<Vec<ArchiveView>>
     visit.get_slowly(&api_path(&shell.name, "/backups", &[])).await
 }
 
-pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
+pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Query<Asked>) -> Response {
     let shell = Shell::read(&visit, &name).await;
-    let archives = read(&visit, &shell).await;
+    let (archives, found) = tokio::join!(read(&visit, &shell), losses::search(&visit, &shell.name, &asked));
     let protected = shell.cluster.as_ref().ok().filter(|cluster| !cluster.spec.repositories.is_empty());
     let content = html! {
-        (restorable_card(&visit, &shell, &archives))
+        (restorable_card(&visit, &shell, &archives, &losses::times(found.as_ref())))
+        @if protected.is_some() || archives.as_ref().is_ok_and(|listed| !listed.is_empty()) {
+            (losses::card(&visit, &shell, &asked, found.as_ref()))
+        }
         div.split {
             div.stack { @for archive in archives.iter().flatten() { (archive_card(archive, visit.now)) } }
             @if let Some(cluster) = protected { div.stack { (policy_card(&visit, cluster)) } }
         }
     };
-    visit.show(shell.live(&visit, "backups", content))
+    // A refresh would repeat the search.
+    let show = if found.is_some() { Shell::still } else { Shell::live };
+    visit.show(show(&shell, &visit, "backups", content))
 }
 
-pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<ArchiveView>>) -> Markup {
+pub(super) fn restorable_card(
+    visit: &Visit,
+    shell: &Shell,
+    archives: &Part<Vec<ArchiveView>>,
+    losses: &[WallTime],
+) -> Markup {
     let (card, cluster) = (Card::new("What can be restored").id("restorable"), shell.cluster.as_ref().ok());
     let listed = archives.as_deref().unwrap_or_default();
     let reported = cluster.map(|cluster| cluster.backups.as_slice()).unwrap_or_default();
@@ -55,10 +66,12 @@ pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<
     let track = |name: &String| {
         let archive = listed.iter().find(|archive| archive.repository == *name);
         Track::new(html! { (name) }, archive, reported.iter().find(|it| it.repository == *name), visit.now)
+            .with_losses(losses)
     };
     let obstacle = cluster.and_then(|cluster| Button::Restore.obstacle(visit, cluster));
     let tracks = Vec::from_iter(names.into_iter().map(track));
     let hint = if obstacle.is_none() { "click on a bar to pick a moment" } else { "" };
+    let hint = if losses.is_empty() { hint } else { "red marks are the losses listed below" };
     card.hint(hint).aside(timeline_legend()).body(html! {
         (timeline(&tracks, visit.now, obstacle.is_none().then_some("moment")))
         @match archives {

@@ -8,6 +8,7 @@ mod events;
 mod leader_change;
 mod lock_waits;
 mod logs;
+mod losses;
 mod members;
 mod moving;
 mod queries;

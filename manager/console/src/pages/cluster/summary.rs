@@ -98,7 +98,7 @@ async fn details(
         (charts::main_card(shell, &series, failover))
         div.activity #activity { (sessions) (logs::summary_card(shell, &logs)) }
         (used)
-        (backups::restorable_card(visit, shell, &archives))
+        (backups::restorable_card(visit, shell, &archives, &[]))
     };
     (cards, waits)
 }

@@ -5,6 +5,7 @@ mod find_archives;
 mod keeping;
 mod last_wal;
 mod list_clusters;
+mod losses;
 mod removals;
 mod repositories;
 mod restored_spec;
@@ -23,7 +24,7 @@ use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
 use pgstead_api::caller::Caller;
 use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
-use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
+use pgstead_types::backups::{BackupNote, Location, LossFilter, Losses, RecoveryKey, Target};
 use pgstead_types::record::{Command, SAFEGUARDS};
 use pgstead_types::{BackupId, ClusterId, Lsn, WallTime};
 
@@ -100,6 +101,16 @@ impl BackupService for NodeBackend {
             JobState::Ended(found) => Ok(found.map(|view| JobView { id, progress: "done".into(), result: Some(view) })),
             JobState::Failed(why) => Err(refused(why)),
         }
+    }
+
+    async fn find_losses(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        filter: LossFilter,
+        limit: usize,
+    ) -> Result<Losses, Rejected> {
+        losses::find(&self.backups, source, repository, &filter, limit).await
     }
 
     async fn send_last_wal(&self, cluster: ClusterId) -> Vec<BackupNote> {
