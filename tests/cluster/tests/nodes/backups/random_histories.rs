@@ -25,10 +25,10 @@ const CHANGES: [&[&str]; 7] = [
 const STATE: &str = "set enable_seqscan = off; select concat_ws(' ', (select sum(hashtext(h::text)) from h), (select sum(id) from small), \
     (select sum(v) from h where v >= 0), (select count(*) from generate_series(1, 9000, 7) n where exists (select from h where pad = md5(n::text) offset 0)))";
 
-struct Random(u64);
+pub(super) struct Random(pub u64);
 
 impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.0);
         self.0 % bound
     }
