@@ -53,7 +53,10 @@ pub use repair::{Repaired, repair};
 pub use repository::{Archive, Repository};
 pub use restore::append::{extend_wal, request_replay};
 pub use restore::follow::{Ahead, Continuity};
-pub use restore::{FetchedSettings, Unfinished, can_replay_again, discard_unfinished, fetch, restore};
+pub use restore::snapshot::{next_commit, restore_on_snapshot};
+pub use restore::{
+    FetchedSettings, Shortcut, Unfinished, can_replay_again, discard_unfinished, fetch, restore, restore_tables,
+};
 pub use retention::{Dated, Expired, expire, plan_expiry};
 pub use survey::{Found, Survey, survey};
 pub use verify::{find_tablespaces, verify, verify_stored};

@@ -7,7 +7,7 @@ use pgstead_nofollow::{self as fs, File, TryLockError};
 use rustix::fs::Advice;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::num::NonZeroU64;
-use std::os::unix::fs::{FileExt, MetadataExt, fchown};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 
 pub struct Folder<'a> {
@@ -37,7 +37,7 @@ impl<'a> Folder<'a> {
         }
     }
 
-    fn entries(&self, name: &str) -> Result<Vec<fs::DirEntry>> {
+    pub fn entries(&self, name: &str) -> Result<Vec<fs::DirEntry>> {
         let path = self.path(name)?;
         fs::read_dir(&path).and_then(Iterator::collect).map_err(Error::file("read", &path))
     }
@@ -166,6 +166,15 @@ impl<'a> Folder<'a> {
     pub fn remove(&self, name: &str) -> Result<()> {
         let path = self.path(name)?;
         fs::remove_file(&path).and_then(|()| sync_parent(&path)).map_err(Error::file("remove", &path))
+    }
+
+    /// Takes all rights to a file away, if it exists. Its size can still be read.
+    pub fn forbid(&self, name: &str) -> Result<()> {
+        let path = self.path(name)?;
+        match fs::open(&path).and_then(|file| file.set_permissions(fs::Permissions::from_mode(0o000))) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            done => done.map_err(Error::file("lock", &path)),
+        }
     }
 
     pub fn clear_wal(&self) -> Result<()> {

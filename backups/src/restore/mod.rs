@@ -8,15 +8,20 @@ mod journal;
 mod pages;
 mod replayed;
 mod settings;
+mod shortcut;
+pub mod snapshot;
+mod wal_files;
 
 pub use journal::Unfinished;
 pub use settings::FetchedSettings;
+pub use shortcut::Shortcut;
 
 use crate::base_format::manifest::{Index, Manifest};
 use crate::base_format::pack::Batch;
 use crate::catalog::Catalog;
 use crate::damage::{DETOURS_MAX, Damage, find_older};
 use crate::error::{Error, Result, if_intact};
+use crate::find::{NeededFiles, needed_files};
 use crate::repository::Archive;
 use crate::wal::parameters::Parameters;
 use crate::wal::piece::Span;
@@ -24,16 +29,31 @@ use crate::wal::records::{Kind, Record, Records};
 use crate::work::{Progress, each};
 use folder::Folder;
 use journal::{Journal, Step};
+use pgstead_types::backups::NeededTables;
 use pgstead_types::{BackupId, Bytes, Lsn, Position};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
+use wal_files::{segment_files, write_wal};
 
 /// `into` is empty, but for `pg_wal` where that is a link, or holds an unfinished restore of the same backup. Everything gets its owner.
 ///
 /// [`Error::NeedsOlderBackup`] says that the backup is unusable, and that another one leads to the same `stop`.
 pub fn restore(archive: &Archive, backup: BackupId, stop: Position, into: &Path, progress: &Progress) -> Result<()> {
-    write_directory(archive, backup, stop, into, progress, &|_, _, _| Ok(()))
+    restore_tables(archive, backup, stop, None, into, progress)
+}
+
+/// Like [`restore`], but with `only` it may leave out the pages of other tables. A [`Shortcut`] in the directory then names their files.
+/// The replay needs none of those pages: the WAL has an image of each page before its first change.
+pub fn restore_tables(
+    archive: &Archive,
+    backup: BackupId,
+    stop: Position,
+    only: Option<&NeededTables>,
+    into: &Path,
+    progress: &Progress,
+) -> Result<()> {
+    write_directory(archive, backup, stop, only, into, progress, &|_, _, _| Ok(()))
 }
 
 /// Like [`restore`], and writes a `postgresql.conf` with which plain Postgres can replay the WAL. `spec` is the cluster's spec at
@@ -46,7 +66,7 @@ pub fn fetch(
     into: &Path,
     progress: &Progress,
 ) -> Result<FetchedSettings> {
-    write_directory(archive, backup, stop, into, progress, &|folder, backup, parameters| {
+    write_directory(archive, backup, stop, None, into, progress, &|folder, backup, parameters| {
         let settings = FetchedSettings::calc(spec.unwrap_or(&backup.spec), parameters);
         folder.put("postgresql.conf", settings.render(stop.timeline).as_bytes()).map(|()| settings)
     })
@@ -59,6 +79,7 @@ fn write_directory<T>(
     archive: &Archive,
     backup: BackupId,
     stop: Position,
+    only: Option<&NeededTables>,
     into: &Path,
     progress: &Progress,
     configure: Configure<'_, T>,
@@ -68,9 +89,16 @@ fn write_directory<T>(
     if let Some((why, older)) = flaw.and_then(|why| Some((why, find_older(&catalog, backup, stop.lsn)?))) {
         return Err(Error::NeedsOlderBackup { why, older });
     }
+    // The restore itself explains damage, or finds a way around it.
+    let needed = only.map(|tables| if_intact(needed_files(archive, &catalog, backup, stop.lsn, tables, progress)));
+    let mut needed = needed.transpose()?.flatten().flatten();
     loop {
-        let error = match restore_once(archive, &catalog, backup, stop, into, progress, configure) {
-            Ok(configured) => return Ok(configured),
+        let error = match restore_once(archive, &catalog, (backup, needed.as_ref()), stop, into, progress, configure) {
+            Ok(Some(configured)) => return Ok(configured),
+            Ok(None) => {
+                needed = None;
+                continue;
+            }
             Err(error) => error,
         };
         let Some(damage) = Damage::find(&catalog, &error) else { return Err(error) };
@@ -93,15 +121,16 @@ pub fn discard_unfinished(folder: &Path, progress: &Progress) -> Result<()> {
     folder.remove(journal::FILE)
 }
 
+/// `None` if files were left out, and the WAL copies a database. The copies of such files would pass for whole ones.
 fn restore_once<T>(
     archive: &Archive,
     catalog: &Catalog,
-    backup: BackupId,
+    (backup, needed): (BackupId, Option<&NeededFiles>),
     stop: Position,
     into: &Path,
     progress: &Progress,
     configure: Configure<'_, T>,
-) -> Result<T> {
+) -> Result<Option<T>> {
     let (backup, chain) = (catalog.backup(backup)?, &catalog.chain);
     let wal = catalog.wal_for(backup, stop.lsn).filter(|_| chain.contains(stop));
     let wal = wal.ok_or_else(|| {
@@ -110,28 +139,40 @@ fn restore_once<T>(
             backup.id
         ))
     })?;
-    let index = backup.contents.read_index(archive)?;
+    let mut index = backup.contents.read_index(archive)?;
+    let mut left_out = BTreeSet::new();
+    for slice in &mut index.slices {
+        // Recovery copies the init fork of an unlogged table to its main fork.
+        if needed.is_some_and(|needed| !needed.contains(&slice.path)) && !slice.path.ends_with("_init") {
+            slice.extents.clear();
+            left_out.insert(slice.path.clone());
+        }
+    }
+    let shortcut = (!left_out.is_empty()).then_some(Shortcut::Partial { left_out });
 
     let folder = Folder::lock(into, progress)?;
-    let begun =
+    let mut begun =
         begin(&folder, Unfinished { cluster: archive.cluster, backup: backup.id, stop, next: Step::CreateFiles })?;
     let segment = |lsn| format!("pg_wal/{}", chain.segment_file(lsn, stop.lsn));
-    let segments = chain.by_segment(catalog.wal_begin(backup)..stop.lsn);
-    let segments = segments.map(|part| (segment(part.start), chain.segment_size.0)).collect();
-    ensure_files(&folder, &index, segments, begun.next)?;
+    if Shortcut::find(into)? != shortcut {
+        // The earlier attempt's steps say nothing about other files.
+        begun.next = Step::CreateFiles;
+        begun.save(&folder)?;
+        Shortcut::save(shortcut.as_ref(), &folder)?;
+    }
+    ensure_files(&folder, &index, segment_files(chain, catalog.wal_begin(backup)..stop.lsn), begun.next)?;
 
     let mut frames = pages::by_frame(&index);
     frames.retain(|frame, _| Step::Frame(*frame) >= begun.next);
     let (wal, written): (Vec<Span>, Vec<Span>) = wal.into_iter().partition(|span| Step::Wal(span.to) > begun.next);
-    let inspect = |span: &Span, bytes: &[u8]| replayed::inspect(bytes, span.from, backup.start, chain.segment_size);
     // The attempt that wrote this WAL may have been made by an older build, and has noted no parameters.
-    let mut changes = each(&written, |span| {
+    let mut inspected = each(&written, |span| {
         let mut bytes = vec![0; span.to.bytes_since(span.from).0 as usize];
         for part in chain.by_segment(span.from..span.to) {
             let within = (part.start.0 - span.from.0) as usize..(part.end.0 - span.from.0) as usize;
             folder.read(&segment(part.start), part.start.0 % chain.segment_size.0, &mut bytes[within])?;
         }
-        inspect(span, &bytes)
+        replayed::inspect(&bytes, span.from, backup.start, chain.segment_size)
     })?;
     let sizes = frames.values().map(pages::Pages::size).chain(wal.iter().map(|span| span.to.bytes_since(span.from)));
     progress.begin(Bytes(sizes.map(|size| size.0).sum()));
@@ -144,23 +185,20 @@ fn restore_once<T>(
         batch.read(archive, |pages, plain| pages.write(plain, &folder))?;
         journal.on_done(Step::Frame(batch.first()))
     };
-    let write_wal = |span: &Span| {
-        let bytes = span.piece.read(archive)?;
-        let within = (span.from.0 - span.piece.from.0) as usize..(span.to.0 - span.piece.from.0) as usize;
-        let changes = inspect(span, &bytes[within])?;
-        for part in chain.by_segment(span.from..span.to) {
-            let within = (part.start.0 - span.piece.from.0) as usize..(part.end.0 - span.piece.from.0) as usize;
-            folder.write(&segment(part.start), part.start.0 % chain.segment_size.0, &bytes[within])?;
-        }
-        journal.on_done(Step::Wal(span.from)).map(|()| changes)
+    let write_span = |span: &Span| {
+        let found = write_wal(archive, chain, span, backup.start..stop.lsn, &folder)?;
+        journal.on_done(Step::Wal(span.from)).map(|()| found)
     };
-    match each(&batches, write_pages).and_then(|_| each(&wal, write_wal)) {
-        Ok(found) => changes.extend(found),
+    match each(&batches, write_pages).and_then(|_| each(&wal, write_span)) {
+        Ok(found) => inspected.extend(found),
         Err(error) if error.may_pass() => return journal.save_if_older(Duration::ZERO).and(Err(error)),
         Err(error) => return Err(error),
     }
 
-    let changes: BTreeMap<Lsn, Parameters> = changes.into_iter().flatten().collect();
+    if shortcut.is_some() && inspected.iter().any(|found| found.copies_database) {
+        return Ok(None);
+    }
+    let changes: BTreeMap<Lsn, Parameters> = inspected.into_iter().flat_map(|found| found.changes).collect();
     let parameters = Parameters::from_control_file(&backup.control).into_iter().chain(changes.into_values());
     let configured = configure(&folder, backup, parameters.reduce(Parameters::followed_by))?;
     folder.put(&format!("pg_wal/{:08X}.history", stop.timeline.0), chain.history_file(stop.timeline).as_bytes())?;
@@ -169,7 +207,7 @@ fn restore_once<T>(
     // The control file comes last, after a sync: without it Postgres does not start on a restore that was cut short.
     folder.sync()?;
     folder.remove(journal::FILE)?;
-    folder.put("global/pg_control", &backup.control).map(|()| configured)
+    folder.put("global/pg_control", &backup.control).map(|()| Some(configured))
 }
 
 /// Whether a replay that has ended half-way can start over on the same files. `CREATE DATABASE ... STRATEGY file_copy` forbids that:

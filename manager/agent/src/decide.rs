@@ -97,11 +97,13 @@ fn stale_order(context: &MemberContext<'_>) -> Option<Next> {
     None
 }
 
-/// Whether the member may adopt a volume that holds another cluster's data, as a fork's first member does once.
+/// Whether the member may adopt a volume that holds another cluster's data, as the first member of a fork, or of a restore from a
+/// snapshot, does once.
 /// The seed of a fork's standby is first marked as partial data, so that it is never mistaken for that member's own data.
 fn adopts(context: &MemberContext<'_>) -> bool {
     let MemberContext { cluster, member, seen, .. } = context;
-    let begins = cluster.begins() && cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
+    let is_forked = cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
+    let begins = cluster.begins() && (is_forked || cluster.restoring().is_some_and(|from| from.snapshot.is_some()));
     let is_new = (begins && member.incarnation == 1) || context.awaits_adoption();
     is_new && matches!(seen.postgres, PostgresSeen::Down { .. })
 }

@@ -5,7 +5,7 @@ use super::{AcceptedView, ClusterRef, World};
 use crate::schema::ToSchema;
 use pgstead_types::backups::Restorable;
 use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord, Restored};
-use pgstead_types::{BackupId, ClusterId, RepositoryId};
+use pgstead_types::{BackupId, ClusterId, RepositoryId, SnapshotId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -167,6 +167,10 @@ pub struct RestoredView {
     pub repository: String,
     #[schema(value_type = String, format = "uuid")]
     pub backup: BackupId,
+    /// The restore begins with this snapshot on its first node, and fetches the backup only if the snapshot is unusable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub snapshot: Option<SnapshotId>,
     /// The point in time that the data reflects.
     pub moment: String,
     /// Replay ends here.
@@ -181,6 +185,7 @@ impl From<&Restored> for RestoredView {
             source: ClusterRef { id: from.cluster, name: from.name.clone() },
             repository: from.repository.clone(),
             backup: from.backup,
+            snapshot: from.snapshot.map(|seed| seed.snapshot),
             moment: from.moment.to_string(),
             position: from.stop.lsn.to_string(),
             size_bytes: from.size.0,

@@ -170,6 +170,9 @@ pub fn restore(view: &RestoreView, width: u16) -> String {
         ("WAL", format!("{}, up to {}", Bytes(plan.wal_bytes), plan.position)),
         ("nodes", view.nodes.join(", ")),
     ];
+    if let Some(snapshot) = plan.snapshot {
+        facts.insert(1, ("snapshot", format!("{snapshot}; the backup is fetched only if it is unusable")));
+    }
     let settings: Vec<String> = view.settings.iter().map(|(name, value)| format!("{name} = {value}")).collect();
     let lists = [("settings", &settings), ("left out", &view.left_out)];
     facts.extend(lists.into_iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (name, list.join(", "))));

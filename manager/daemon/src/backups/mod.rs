@@ -18,6 +18,7 @@ mod schedule;
 mod send_wal;
 mod serve_peer_requests;
 mod shared_task_state;
+mod shortcuts;
 mod slots;
 mod spec_copy;
 mod state;

@@ -4,11 +4,12 @@
 use super::detached_threads::stoppable;
 use super::peer_requests::Nodes;
 use super::restore_upgraded::{self, AcrossUpgrade};
+use super::shortcuts;
 use anyhow::Context;
-use pgstead_backups::{Error, Progress, Repository, Unfinished, can_replay_again, restore};
+use pgstead_backups::{Error, Progress, Repository, Shortcut, Unfinished, can_replay_again, restore_tables};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Replayed;
-use pgstead_types::backups::{BackupNote, BackupsSeen, OlderBackup, RestoreEnd};
+use pgstead_types::backups::{BackupNote, BackupsSeen, NeededTables, OlderBackup, RestoreEnd};
 use pgstead_types::record::{ClusterRecord, RepositoryRecord, Restored};
 use pgstead_types::sessions::PREPARED_NAMED_MAX;
 use pgstead_types::{ClusterId, Finding, FindingCode, Tick};
@@ -101,29 +102,11 @@ impl Restores {
         let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
-            let mut from = from.clone();
-            let upgrade = AcrossUpgrade::find(&from, &repository, old_version).await?;
-            loop {
-                if let Some(upgrade) = &upgrade {
-                    if upgrade.fetch(instance.on_host()?, &from, |stage| reported.set(stage.into())).await?
-                        == Replayed::InPart
-                    {
-                        ensure_data_dir(instance, &from, &repository).await?;
-                        continue;
-                    }
-                } else if !instance.awaits_replay().await
-                    && let Err(error) = fetch(instance, &from, &repository, &reported).await
-                {
-                    from = fall_back(nodes, from, error, &reported).await?;
-                    ensure_data_dir(instance, &from, &repository).await?;
-                    continue;
-                }
-                reported.set(Stage::Doing(format!("replaying {} of WAL", from.wal)));
-                if instance.replay_restored(from.stop).await? == Replayed::Whole {
-                    break;
-                }
-                ensure_data_dir(instance, &from, &repository).await?;
-            }
+            let upgrade = AcrossUpgrade::find(from, &repository, old_version).await?;
+            let only = shortcuts::needed_tables(instance, from);
+            let (repository, reported) = (&repository, &reported);
+            let mut filling = Filling { nodes, instance, repository, reported, upgrade, from: from.clone(), only };
+            filling.fetch_and_replay().await?;
             let prepared = instance.restored_prepared().await?;
             if from.drill {
                 // A restore drill rolls back the prepared transactions in the restored data. Their locks would otherwise make the drill's
@@ -135,7 +118,7 @@ impl Restores {
             }
             let databases = instance.restored_databases().await?;
             for database in &databases {
-                ensure_indexes_match_collations(instance, database, &reported).await?;
+                ensure_indexes_match_collations(instance, database, reported).await?;
             }
             took_ms = Tick::now().since(begun).as_millis() as u64;
             if let Some(query) = &from.sql {
@@ -169,6 +152,81 @@ impl Restores {
     }
 }
 
+/// Brings the data directory to the restore's stop. After a shortcut has failed, it goes on with the whole backup.
+struct Filling<'a> {
+    nodes: &'a Nodes,
+    instance: &'a AnyInstance,
+    repository: &'a RepositoryRecord,
+    reported: &'a ReportedRestore<'a>,
+    upgrade: Option<AcrossUpgrade>,
+    from: Restored,
+    /// The pages of other tables need not be fetched.
+    only: Option<NeededTables>,
+}
+
+impl Filling<'_> {
+    async fn fetch_and_replay(&mut self) -> anyhow::Result<()> {
+        let (instance, reported) = (self.instance, self.reported);
+        loop {
+            let fetched = match &self.upgrade {
+                Some(upgrade) => {
+                    upgrade.fetch(instance.on_host()?, &self.from, |stage| reported.set(stage.into())).await?
+                        == Replayed::Whole
+                }
+                None => instance.awaits_replay().await || self.fetch().await?,
+            };
+            if fetched && self.replay().await? {
+                return Ok(());
+            }
+            ensure_data_dir(instance, &self.from, self.repository).await?;
+        }
+    }
+
+    /// Returns false if the restore has switched to an older backup.
+    async fn fetch(&mut self) -> anyhow::Result<bool> {
+        if let Some(seed) = self.from.snapshot.take() {
+            self.reported.note(self.nodes, BackupNote::SnapshotUnusable { snapshot: seed.snapshot }).await;
+        }
+        let Restored { cluster, backup, stop, .. } = self.from;
+        let (progress, repository, only) = (Arc::default(), self.repository.clone(), self.only.clone());
+        let data_dir = self.instance.config().data_dir.clone();
+        self.reported.set(Stage::Fetching(Arc::clone(&progress)));
+        let fetched = stoppable(&progress, move |progress| {
+            let archive = Repository::open(&repository)?.archive(cluster);
+            restore_tables(&archive, backup, stop, only.as_ref(), &data_dir, progress)
+        });
+        let Err(error) = fetched.await else { return Ok(true) };
+        self.from = fall_back(self.nodes, self.from.clone(), error, self.reported).await?;
+        Ok(false)
+    }
+
+    /// Returns false if another round is needed.
+    async fn replay(&mut self) -> anyhow::Result<bool> {
+        let shortcut = Shortcut::find(&self.instance.config().data_dir)?;
+        self.reported.set(Stage::Doing(match &shortcut {
+            Some(Shortcut::Snapshot { start, stop }) => {
+                format!("replaying {} of WAL on a snapshot", stop.lsn.bytes_since(*start))
+            }
+            _ => format!("replaying {} of WAL", self.from.wal),
+        }));
+        let Some(shortcut) = shortcut else {
+            return Ok(self.instance.replay_restored(self.from.stop).await? == Replayed::Whole);
+        };
+        match shortcuts::replay(self.instance, &self.from, &shortcut).await {
+            Ok(replayed) => Ok(replayed == Replayed::Whole),
+            Err(why) => self.give_up_shortcuts(&why).await.map(|()| false),
+        }
+    }
+
+    /// Empties the data directory. The next [`Self::fetch_and_replay`] fetches the whole backup.
+    async fn give_up_shortcuts(&mut self, why: &anyhow::Error) -> anyhow::Result<()> {
+        tracing::warn!(cluster = %self.reported.1, why = format!("{why:#}"), "the restore begins again with the whole backup");
+        self.only = None;
+        self.instance.discard_partial().await?;
+        Ok(self.instance.begin_restore().await?)
+    }
+}
+
 /// Switches a failed restore to an older backup if the error says that it needs one. A restore drill fails instead, because its purpose is
 /// to find damaged backups.
 async fn fall_back(
@@ -191,7 +249,10 @@ async fn fall_back(
 
 /// Keeps the data directory of an earlier attempt if the restore can resume from it. Otherwise starts with an empty directory.
 async fn ensure_data_dir(instance: &AnyInstance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
+    let is_on_snapshot = || matches!(Shortcut::find(&instance.config().data_dir), Ok(Some(Shortcut::Snapshot { .. })));
     let resumes = match instance.take_over_restore().await? {
+        // A snapshot is used only with WAL that can be replayed again.
+        true if is_on_snapshot() => instance.awaits_replay().await,
         true if instance.awaits_replay().await => {
             let (Restored { cluster, backup, stop, .. }, repository) = (from.clone(), repository.clone());
             stoppable(&Arc::default(), move |progress| {
@@ -208,21 +269,6 @@ async fn ensure_data_dir(instance: &AnyInstance, from: &Restored, repository: &R
     }
     instance.discard_partial().await?;
     Ok(instance.begin_restore().await?)
-}
-
-async fn fetch(
-    instance: &AnyInstance,
-    from: &Restored,
-    repository: &RepositoryRecord,
-    reported: &ReportedRestore<'_>,
-) -> anyhow::Result<()> {
-    let Restored { cluster, backup, stop, .. } = *from;
-    let (progress, repository, data_dir) = (Arc::default(), repository.clone(), instance.config().data_dir.clone());
-    reported.set(Stage::Fetching(Arc::clone(&progress)));
-    stoppable(&progress, move |progress| {
-        restore(&Repository::open(&repository)?.archive(cluster), backup, stop, &data_dir, progress)
-    })
-    .await
 }
 
 /// Rebuilds the indexes that were sorted by another version of glibc or ICU.

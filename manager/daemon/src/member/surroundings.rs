@@ -113,7 +113,7 @@ pub async fn ensure_owner(
     let config = instance.config();
     let differs = |owner: &RunAs| match notes.get().owner {
         Some(noted) => noted != FilesOwner::Uid(owner.uid),
-        None => config.container.is_some() || (cluster.forked.is_some() && notes.get().complete.is_none()),
+        None => config.container.is_some() || (cluster.has_source() && notes.get().complete.is_none()),
     };
     let Some(owner) = config.run_as.filter(differs) else { return Ok(()) };
     notes.change(|noted| noted.owner = Some(FilesOwner::Mixed)).map_err(SurroundingsError::Owner)?;

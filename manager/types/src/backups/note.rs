@@ -2,7 +2,7 @@
 
 use super::Moment;
 use crate::codes::EventKind;
-use crate::{BackupId, Bytes};
+use crate::{BackupId, Bytes, SnapshotId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -12,6 +12,8 @@ use std::fmt;
 pub enum BackupNote {
     /// The backup chosen for a restore is unusable. The restore reaches the same WAL position from an older backup.
     OlderBackup { why: String, older: OlderBackup },
+    /// The restore was to begin with this snapshot, and fetches its backup instead.
+    SnapshotUnusable { snapshot: SnapshotId },
     /// The restored data has `count` prepared transactions. `names` lists only the first few.
     PreparedTransactions { count: usize, names: Vec<String> },
     /// A cluster was deleted although this repository may lack commits. `until` is its last known restorable time.
@@ -31,7 +33,7 @@ impl BackupNote {
     /// The `kind` of the event that tells the operator this fact about a restore or a deletion.
     pub fn kind(&self) -> EventKind {
         match self {
-            Self::OlderBackup { .. } => EventKind::RestoreFromOlderBackup,
+            Self::OlderBackup { .. } | Self::SnapshotUnusable { .. } => EventKind::RestoreFromOlderBackup,
             Self::PreparedTransactions { .. } => EventKind::RestoredPreparedTransactions,
             Self::NotBackedUp { .. } => EventKind::DeletedWithIncompleteBackup,
         }
@@ -45,6 +47,11 @@ impl fmt::Display for BackupNote {
                 f,
                 "{why}; the restore uses the older backup {} and {} of WAL instead, and reaches the same point",
                 older.backup, older.wal
+            ),
+            Self::SnapshotUnusable { snapshot } => write!(
+                f,
+                "snapshot {snapshot} cannot be used, and the node's log says why; the restore uses the backup instead, and reaches \
+                 the same point"
             ),
             Self::PreparedTransactions { count, names } => write!(
                 f,

@@ -10,7 +10,7 @@ use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
-use pgstead_types::{ClusterId, MemberId, Secret};
+use pgstead_types::{ClusterId, Incarnation, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -61,14 +61,38 @@ impl Instance {
     }
 
     async fn adopt(&self, of: MemberId, identifier: Option<u64>) -> Result<DataIdentity, InstanceError> {
-        let config = self.config();
         if identifier.is_some() {
             // Kill a recovery that an earlier daemon started. Nothing else starts Postgres on data that is not adopted yet.
             self.fence().await?;
         }
+        let present = self.detach(of).await?;
+        if let Some(identifier) = identifier {
+            self.set_system_identifier(identifier, present).await?;
+        }
+        mark_complete(&self.config()).await
+    }
+
+    /// Prepares a snapshot of member `of` for the WAL of a restore. Afterwards no path leads from it to the source's files.
+    pub async fn detach_snapshot(&self, of: MemberId) -> Result<(), InstanceError> {
+        self.detach(of).await?;
+        let data_dir = self.config().data_dir.clone();
+        on_disk("prepare", &data_dir.clone(), move || {
+            let names = ["standby.signal", "recovery.signal", "postmaster.pid"];
+            names.iter().try_for_each(|name| atomic_files::remove(&data_dir.join(name)).map(drop))
+        })
+        .await
+    }
+
+    /// Marks the snapshot that a restore was to begin with as unfinished data, which the restore then discards.
+    pub async fn give_up_snapshot(&self) -> Result<(), InstanceError> {
+        mark_partial(&self.config(), "removal").await
+    }
+
+    async fn detach(&self, of: MemberId) -> Result<Incarnation, InstanceError> {
+        let config = self.config();
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
-        let present = on_disk("make a fork's own", &config.data_dir.clone(), move || {
+        on_disk("make a fork's own", &config.data_dir.clone(), move || {
             let identity: Option<DataIdentity> = atomic_files::read_json(&config.beside_data("identity"))?;
             let present = match identity.map(|identity| identity.incarnation) {
                 Some(present) if present.member == of => present,
@@ -87,11 +111,7 @@ impl Instance {
             remove_source_files(&config)?;
             Ok(present)
         })
-        .await?;
-        if let Some(identifier) = identifier {
-            self.set_system_identifier(identifier, present).await?;
-        }
-        mark_complete(&self.config()).await
+        .await
     }
 
     /// Adopts a seed: a snapshot of another cluster's standby, from which this member starts instead of a base backup. The first call only

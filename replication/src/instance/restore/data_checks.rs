@@ -3,6 +3,7 @@
 
 use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
+use pgstead_types::backups::{Objects, TableName, Wanted};
 
 /// In single-user mode only a prepared transaction can hold a lock, and waiting for it would never end.
 const NO_WAITING: &str = "lock_timeout=10s";
@@ -58,6 +59,27 @@ impl Instance {
     pub async fn restored_databases(&self) -> Result<Vec<String>, InstanceError> {
         let query = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
         self.list_single_user("list the databases", "template1", query).await
+    }
+
+    /// Lists the first file of each wanted table, and of its partitions, children, TOAST table and indexes, and of every sequence.
+    pub async fn restored_files(&self, wanted: &Wanted) -> Result<Vec<String>, InstanceError> {
+        let in_schema = |schema: &String| format!("nspname = {}", text_of(schema));
+        let is_table = |table: &TableName| {
+            format!("relname = {} AND {}", text_of(&table.name), table.schema.as_ref().map_or("true".into(), in_schema))
+        };
+        let is_wanted = match &wanted.objects {
+            Objects::Tables(tables) => Vec::from_iter(tables.iter().map(is_table)).join(" OR "),
+            Objects::Schema(schema) => in_schema(schema),
+            Objects::Database => "true".into(),
+        };
+        let query = format!(
+            "WITH RECURSIVE parts(whole, part) AS MATERIALIZED (SELECT inhparent, inhrelid FROM pg_inherits \
+             UNION ALL SELECT oid, reltoastrelid FROM pg_class UNION ALL SELECT indrelid, indexrelid FROM pg_index), \
+             wanted(oid) AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+             WHERE relkind = 'S' OR {is_wanted} UNION SELECT part FROM parts JOIN wanted ON wanted.oid = whole) \
+             SELECT path FROM wanted, pg_relation_filepath(wanted.oid) path WHERE path IS NOT NULL"
+        );
+        self.list_single_user("list the files of the tables", &wanted.database, &query).await
     }
 
     /// Lists the collations that may sort differently on this host. Indexes that use them may miss rows and accept duplicates.

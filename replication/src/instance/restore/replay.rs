@@ -46,6 +46,17 @@ impl Instance {
         mark_partial(&self.config(), "restore").await?;
         create_data_directory(&self.config()).await?;
         link_wal_directory(&self.config()).await?;
+        self.note_restore().await
+    }
+
+    /// Marks a snapshot that has got the WAL of a restore as that restore's unfinished data.
+    pub async fn mark_restoring(&self) -> Result<(), InstanceError> {
+        // Unfinished data without the note would be discarded.
+        self.note_restore().await?;
+        mark_partial(&self.config(), "restore").await
+    }
+
+    async fn note_restore(&self) -> Result<(), InstanceError> {
         let config = self.config();
         on_disk("write", &config.restore_note(), move || {
             atomic_files::replace_json(&config.restore_note(), &config.incarnation, config.owner(), Survives::PowerLoss)

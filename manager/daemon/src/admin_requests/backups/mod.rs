@@ -2,6 +2,7 @@
 
 mod api_errors;
 mod find_archives;
+mod from_snapshot;
 mod keeping;
 mod last_wal;
 mod list_clusters;

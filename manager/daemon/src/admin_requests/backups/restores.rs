@@ -134,6 +134,10 @@ impl NodeBackend {
             drill: asked.purpose == RestorePurpose::Drill,
             sql: asked.sql,
         };
+        // A drill is there to test the backup.
+        if !(is_standby || restored.tests_backup() || asked.from_backup.is_some()) {
+            self.start_at_snapshot(&mut new, &mut restored).await;
+        }
         self.check_room(&record, &new.spec, new.members.iter().map(|member| member.node), &restored)?;
         let mut takes_place = None;
         if let Some(replaced) = replaced {

@@ -300,6 +300,9 @@ impl Executor<'_> {
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {
+        if let Some(from) = self.cluster.restoring() {
+            return self.restore_on_snapshot(from).await.map_err(ExecuteError::Restore);
+        }
         let forked = self.cluster.forked.as_ref();
         let forked = forked.ok_or_else(|| SetupError::Unknown("source of this cluster's data".to_string()))?;
         let Some(seed) = self.cluster.seed_of(self.record()?) else {

@@ -1,10 +1,13 @@
-//! Fills a member from a repository: the head of a standby cluster gets a backup, and a fork of that cluster gets more WAL.
+//! Fills a member from a repository: the head of a standby cluster gets a backup. A fork of that cluster, and a restore that begins with a
+//! snapshot, get more WAL.
 
 use super::execute::Executor;
 use crate::backups::detached_threads::{blocking, stoppable};
 use crate::backups::feed_head::due_until;
-use pgstead_backups::{Catalog, Error, Progress, Repository, Unfinished, discard_unfinished, extend_wal, restore};
-use pgstead_types::record::{CatchUp, RepositorySource};
+use pgstead_backups::{
+    Catalog, Error, Progress, Repository, Unfinished, discard_unfinished, extend_wal, restore, restore_on_snapshot,
+};
+use pgstead_types::record::{CatchUp, RepositorySource, Restored};
 use pgstead_types::report::DataSeen;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +62,29 @@ impl Executor<'_> {
             extend_wal(&Repository::open(&repository)?.archive(cluster), from, stop, &data_dir, progress)
         })
         .await
+    }
+
+    /// Turns the snapshot in the new volume into a restore that awaits its replay. An unusable snapshot is marked for removal instead.
+    pub(super) async fn restore_on_snapshot(&self, from: &Restored) -> anyhow::Result<()> {
+        let seed = from.snapshot.ok_or_else(|| anyhow::anyhow!("the restore has no snapshot"))?;
+        let instance = self.instance.on_host()?;
+        let repository = self.context.consensus.record().repository(&from.repository)?.clone();
+        let (Restored { cluster, backup, stop, .. }, data_dir) = (from.clone(), instance.config().data_dir.clone());
+        let prepared = async {
+            instance.detach_snapshot(seed.member).await?;
+            self.with_progress(move |progress| {
+                restore_on_snapshot(&Repository::open(&repository)?.archive(cluster), backup, stop, &data_dir, progress)
+            })
+            .await
+        };
+        match prepared.await {
+            Ok(()) => Ok(instance.mark_restoring().await?),
+            Err(error) if error.downcast_ref().is_some_and(Error::may_pass) => Err(error),
+            Err(error) => {
+                self.warn_of_snapshot(&format!("{error:#}"));
+                Ok(instance.give_up_snapshot().await?)
+            }
+        }
     }
 
     async fn with_progress(

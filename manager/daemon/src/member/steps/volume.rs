@@ -41,6 +41,12 @@ impl Executor<'_> {
                 }
             }
         }
+        if let Some(seed) = self.cluster.restoring().and_then(|from| from.snapshot).filter(|_| self.is_leader()) {
+            match self.fork_for_restore(new.clone(), seed.snapshot).await {
+                Ok(()) => return Ok(()),
+                Err(error) => self.warn_of_snapshot(&crate::error_chain::chain(&error)),
+            }
+        }
         let class = self.cluster.spec.storage_class.as_deref();
         let pool = self.context.storage.for_new(new.id, class).await?.map_err(ExecuteError::VolumeRefused)?;
         match pool.volumes.create(new).await? {
@@ -68,6 +74,23 @@ impl Executor<'_> {
             }
         }
         Ok(())
+    }
+
+    fn is_leader(&self) -> bool {
+        self.cluster.leadership.leader() == Some(self.member)
+    }
+
+    pub(super) fn warn_of_snapshot(&self, why: &str) {
+        tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, why, "the restore cannot begin with its snapshot");
+    }
+
+    async fn fork_for_restore(&self, new: NewVolume, from: SnapshotId) -> Result<(), ExecuteError> {
+        let (id, storage) = (new.id, &self.context.storage);
+        self.fork_volume(new, from).await?;
+        match (storage.open(id).await?, storage.home(id)) {
+            (Some(volume), Some(pool)) => self.fit_to_backup(&*pool.volumes, &volume).await,
+            _ => Ok(()),
+        }
     }
 
     async fn fork_volume(&self, new: NewVolume, from: SnapshotId) -> Result<(), ExecuteError> {
