@@ -7,7 +7,7 @@ use crate::spec_change::SpecChange;
 use crate::stores::StoreService;
 use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use async_trait::async_trait;
-use pgstead_types::backups::{BackupNote, Location, LossFilter, LossId, Losses, RecoveryKey, Target};
+use pgstead_types::backups::{BackupNote, Location, LossFilter, LossId, Losses, RecoveryKey, Target, Wanted};
 use pgstead_types::{BackupId, ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +70,24 @@ pub trait BackupService: StoreService + Send + Sync {
         asked: RestoreBody,
         caller: &Caller,
     ) -> Result<RestoreView, Rejected>;
+    /// The answer describes the temporary copy, and has the operation of the recovery.
+    async fn recover_tables(
+        &self,
+        cluster: ClusterId,
+        asked: RecoveryAsked,
+        caller: &Caller,
+    ) -> Result<RestoreView, Rejected>;
+}
+
+/// A checked request for a table recovery.
+pub struct RecoveryAsked {
+    pub wanted: Wanted,
+    /// If false, a drop in any database counts, and replaces the database of `wanted`.
+    pub names_database: bool,
+    /// `None` for just before the newest drop.
+    pub target: Option<Target>,
+    pub repository: Option<String>,
+    pub dry_run: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

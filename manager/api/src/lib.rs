@@ -92,6 +92,7 @@ pub use routes::queries::CancelParams;
 pub use routes::rollback::RollBackBody;
 pub use routes::snapshots::TakeSnapshot;
 pub use routes::spec_checks::{DifferenceView, UpdateCheckView};
+pub use routes::table_recovery::RecoverBody;
 pub use routes::tokens::NewToken;
 pub use routes::top::TopParams;
 pub use routes::undo::UndoCheckView;

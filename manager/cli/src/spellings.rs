@@ -25,6 +25,7 @@ const USUAL_OPTIONS: &[(&str, &str)] = &[
     ("cluster adopt", "from-file patroni data-dir stop-source undo dry-run"),
     ("cluster create", "members memory postgres durability repository set file dry-run"),
     ("cluster import", "from-file logical members memory finish dry-run"),
+    ("cluster recover", "table schema database before-drop before at as into-schema dry-run"),
     ("cluster restore", "latest at before named repository members dry-run"),
     ("cluster rollback", "to at undo cancel yes dry-run"),
     ("cluster update", "set unset members memory durability repository restart file dry-run"),
@@ -123,7 +124,7 @@ pub fn hint_for(words: &[String]) -> Option<&'static str> {
         ("resume", _) => Some("`pgstead cluster resume NAME` resumes one cluster"),
         ("operation", "cancel") => Some(
             "`pgstead operation list` shows the operation's kind and cluster. Its own command cancels it, as in \
-             `pgstead cluster restart NAME --cancel`. The same works for cluster switchover, failover, promote, rollback \
+             `pgstead cluster restart NAME --cancel`. The same works for cluster switchover, failover, promote, recover, rollback \
              and upgrade, and for member move, restart, stop, start and rebuild",
         ),
         _ => None,

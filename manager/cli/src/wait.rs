@@ -124,9 +124,12 @@ async fn watch(
     }
 }
 
-/// The id of the cluster whose members do the operation's work. An upgrade works on a copy.
+/// The id of the cluster whose members do the operation's work. An upgrade and a table recovery work on a copy.
 async fn working_cluster(client: &Client, operation: &OperationView) -> String {
     let id = operation.cluster.id.to_string();
+    if operation.recovers_tables {
+        return client.table_recovery(&id).await.map_or(id, |view| view.copy.to_string());
+    }
     if operation.kind != pgstead_types::record::OperationKind::UpgradeCluster {
         return id;
     }

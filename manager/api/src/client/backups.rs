@@ -4,10 +4,11 @@ use super::answer::parse;
 use super::{Ask, COPY_TIMEOUT, Client, ClientError};
 use crate::backups::{AddRepository, NewRestorePoint, RestoreBody, TakeBackup, VerifyBackups};
 use crate::percent::encode;
+use crate::routes::table_recovery::RecoverBody;
 use crate::stores::{Keep, PlanRemoval, RemoveBackups, RepairRepository, UpdateRepository};
 use crate::view::{
-    ArchiveView, BackupDetailView, DataLossesView, JobView, PreviewView, ReachView, RemovalView, RepairView,
-    RepositoryView, RestorePointView, RestoreView,
+    AcceptedView, ArchiveView, BackupDetailView, DataLossesView, JobView, PreviewView, ReachView, RemovalView,
+    RepairView, RepositoryView, RestorePointView, RestoreView, TableRecoveryView,
 };
 use http::Method;
 use pgstead_types::BackupId;
@@ -125,6 +126,19 @@ impl Client {
             &NewRestorePoint { name: name.into() },
         )
         .await
+    }
+
+    pub async fn recover_tables(&self, cluster: &str, body: &RecoverBody) -> Result<RestoreView, ClientError> {
+        self.post_slow(&format!("/v1/clusters/{}/recovery", encode(cluster)), body).await
+    }
+
+    pub async fn table_recovery(&self, cluster: &str) -> Result<TableRecoveryView, ClientError> {
+        self.get(&format!("/v1/clusters/{}/recovery", encode(cluster))).await
+    }
+
+    pub async fn cancel_table_recovery(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
+        let path = format!("/v1/clusters/{}/recovery", encode(cluster));
+        parse(self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await?)
     }
 
     pub async fn restore(&self, source: &str, body: &RestoreBody) -> Result<RestoreView, ClientError> {

@@ -2,7 +2,7 @@
 
 use super::Fake;
 use crate::backend::{Backend, Rejected};
-use crate::backups::{BackupService, JobAsked, RestoreBody, RestorePurpose};
+use crate::backups::{BackupService, JobAsked, RecoveryAsked, RestoreBody, RestorePurpose};
 use crate::caller::Caller;
 use crate::stores::{Keep, PlanRemoval, RemoveBackups, StoreService, UpdateRepository};
 use crate::view::{
@@ -133,6 +133,10 @@ impl BackupService for Fake {
         no_store()
     }
     /// The restored cluster is an empty one with one member.
+    async fn recover_tables(&self, _: ClusterId, _: RecoveryAsked, _: &Caller) -> Result<RestoreView, Rejected> {
+        no_store()
+    }
+
     async fn restore(
         &self,
         source: &str,
@@ -153,6 +157,7 @@ impl BackupService for Fake {
         let (archive, range, backup) =
             found.ok_or_else(|| Rejected::Conflict { why: "no backup and WAL reach that time".into() })?;
         let plan = RestoredView {
+            snapshot: None,
             repository: archive.repository.clone(),
             backup: backup.id,
             moment: moment.map_or_else(|| range.until.clone(), |moment| moment.to_string()),

@@ -67,6 +67,7 @@ pub mod snapshots;
 pub mod spec_checks;
 pub mod sso;
 pub mod status;
+pub mod table_recovery;
 pub mod tokens;
 pub mod top;
 pub mod undo;
@@ -321,6 +322,10 @@ pub static ROUTES: &[Route] = &[
     removals::CHECK.with(Owner, Archive, Controller, Free, Nothing),
     removals::REMOVE.with(Owner, Archive, Controller, Free, Job("delete backups")),
     backups::RESTORE.with(Owner, Archive, Controller, Free, Recorded),
+    // The report has definitions and Postgres' messages, which may quote data.
+    table_recovery::SHOW.with(Owner, Cluster, Controller, Free, Nothing),
+    table_recovery::BEGIN.with(Owner, Cluster, Controller, Leader, Recorded),
+    table_recovery::CANCEL.with(Owner, Cluster, Controller, Free, Recorded),
     backups::MARK.with(Operator, Cluster, Controller, Leader, Outside("create restore point")),
     // Operations and events.
     operations::LIST.with(Viewer, Filtered, Local, Free, Nothing),

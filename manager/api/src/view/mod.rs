@@ -53,6 +53,7 @@ mod standby;
 mod status;
 mod stores;
 mod sync_set;
+mod table_recovery;
 mod top;
 mod upgrades;
 mod volume;
@@ -125,6 +126,7 @@ pub use status::{
 pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use sync_set::{RpoState, RpoView, SyncSetView};
+pub use table_recovery::{RecoveredObjectView, TableRecoveryView};
 pub use top::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};

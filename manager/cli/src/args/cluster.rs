@@ -74,6 +74,11 @@ pub enum ClusterCommands {
     #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
         pgstead cluster restore app app-copy --latest --members 3 --dry-run")]
     Restore(RestoreArgs),
+    /// Bring dropped or damaged tables, a schema or a database back from the backups into the running cluster. They
+    /// appear whole or not at all, and nothing is overwritten. Without options, show the last recovery
+    #[command(after_help = "Examples:\n  pgstead cluster recover app --table orders --before-drop\n  \
+        pgstead cluster recover app --table orders --at 14:03 --as orders_old")]
+    Recover(super::RecoverArgs),
     /// Roll a cluster back to a snapshot, or to any point in time in its backups. A new cluster with the same number of
     /// members takes over its name, connection strings and passwords. The old cluster serves clients until then.
     /// Afterwards it is kept under another name and accepts no clients. Only the old cluster has the data written after

@@ -56,6 +56,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
             );
             finish(client, &accepted, args.wait, screen, &done).await
         }
+        ClusterCommands::Recover(args) => super::recover::run(args, client, screen).await,
         ClusterCommands::Rollback(args) => rollback::run(args, client, screen).await,
         ClusterCommands::Upgrade(args) => super::upgrade::run(args, client, screen).await,
         ClusterCommands::Restore(args) => restore::to_new_cluster(args, client, screen).await,

@@ -45,6 +45,7 @@ mod promote;
 mod psql;
 mod queries;
 mod rebalance;
+mod recover;
 mod removal;
 mod replay;
 pub mod repository;

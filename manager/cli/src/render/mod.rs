@@ -28,6 +28,7 @@ mod queries;
 mod removals;
 mod sessions;
 mod slots;
+mod table_recovery;
 mod top;
 pub mod upgrades;
 mod webhooks;
@@ -60,6 +61,7 @@ pub use projects::{project, projects};
 pub use queries::{cancel_check, queries, statements};
 pub use removals::removals;
 pub use sessions::{ending_sessions, gateway_sessions};
+pub use table_recovery::table_recovery;
 pub use top::{top_clusters, top_members};
 pub use webhooks::webhooks;
 
