@@ -15,6 +15,7 @@ mod memory;
 mod removal;
 mod resuming;
 mod settings;
+mod snapshots;
 mod tablespaces;
 mod targets;
 mod transfers;

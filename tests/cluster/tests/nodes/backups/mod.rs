@@ -17,6 +17,7 @@ mod restore_checks;
 mod restores;
 pub mod s3_server;
 mod schedules;
+mod shortcuts;
 mod standby_from_repository;
 mod tablespaces;
 
