@@ -265,11 +265,11 @@ bench-scale: ## Measure 100 and 1,000 nodes, idle nodes, a wake, and a warm stan
 	$(BUILD_BENCH)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) BESIDE="$(BESIDE)" $(BENCH) scale
 
-# The size of the database of `bench-backup`. It needs five times as much disk space.
+# The size of the database of `bench-backup`. It needs five times as much disk space. `OPTIONS=--help` lists the script's options.
 GIGABYTES ?= 2
 
 .PHONY: bench-backup
 bench-backup: ## Measure backups and restores beside pgBackRest and pg_basebackup, as root
 	@scripts/setup.sh build postgres pgbackrest
 	cargo build --release $(LOCKED) -p pgstead
-	scripts/bench-backup.py target/release/pgstead $(GIGABYTES) $(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS))
+	scripts/bench-backup.py target/release/pgstead $(GIGABYTES) $(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) $(OPTIONS)

@@ -1,13 +1,17 @@
 #!/usr/bin/env python3
 """Measures backups and restores of pgstead beside pgBackRest and pg_basebackup, in turns, and prints medians. Run it as root.
 
-Usage: bench-backup.py PGSTEAD GIGABYTES ROUNDS
+  backups   full and incremental backups, and restores
+  undo      a dropped table of 10 MB and a restore from a snapshot, at GIGABYTES and at a tenth; a search of GIGABYTES of WAL
+  shipping  the daemon's CPU time for sending WAL
 
-pgstead and the others each have a Postgres with the same pgbench tables. Repositories are folders on the same disk.
+pgstead and the others each have a Postgres with the same tables. Repositories are folders on the same disk.
 Times are those of whole commands. CPU time is that of the whole machine.
 """
+import argparse
 import contextlib
 import json
+import math
 import os
 import shutil
 import signal
@@ -19,9 +23,20 @@ import tempfile
 import time
 from pathlib import Path
 
-binary, gigabytes, rounds = Path(sys.argv[1]).resolve(), float(sys.argv[2]), int(sys.argv[3])
+PARTS = ["backups", "undo", "shipping"]
+ORDERS = 78_000  # 10 MB with the index
+
+parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+parser.add_argument("pgstead", type=Path)
+parser.add_argument("gigabytes", type=float)
+parser.add_argument("rounds", type=int)
+parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
+parser.add_argument("--beside", type=Path, metavar="PGSTEAD", help="an earlier build, to compare the shipping with")
+parser.add_argument("--folder", default="/var/tmp", help="a snapshot is restored without a copy only on a file system with reflinks")
+options = parser.parse_args()
+binary, gigabytes, rounds = options.pgstead.resolve(), options.gigabytes, options.rounds
 scale = max(1, round(65 * gigabytes))
-folder = Path(tempfile.mkdtemp(prefix="pgstead-bench-", dir="/var/tmp"))
+folder = Path(tempfile.mkdtemp(prefix="pgstead-bench-", dir=options.folder))
 postgres = max(Path("/usr/lib/postgresql").glob("*/bin"))
 os.environ.update(PATH=f"{folder}:{postgres}:{os.environ['PATH']}", PGSTEAD_CONFIG=f"{folder}/node.toml",
                   PGSTEAD_PROFILE=f"{folder}/node/secrets/admin.json", PGBACKREST_CONFIG=f"{folder}/peer.conf", PGBACKREST_STANZA="peer")
@@ -70,23 +85,51 @@ def sql(server, text):
     return run(f'psql -XAtq "{server}" -c "{text}"')
 
 
-def start():
+def flushed(own):
+    return int(sql(own, "SELECT pg_current_wal_flush_lsn() - '0/0'"))
+
+
+def await_shipped(own):
+    end = flushed(own)
+    until(lambda: any(int(piece.name[:16], 16) >= end for piece in folder.glob("near/clusters/*/wal/*") if "#" not in piece.name))
+
+
+def backup_size():
+    return json.loads(run("pgstead backup list app --output json"))[0]["backups"][-1]["size_bytes"] / 1e9
+
+
+def print_figures():
+    print("| point | program | s | CPU s | MB written |")
+    for (point, who), values in sorted(figures.items()):
+        print(f"| {point} | {who} |", *(f"{statistics.median(column):.2f} |" for column in zip(*values)))
+    figures.clear()
+
+
+def start_node(program):
     shutil.chown(folder, "postgres", "postgres")
-    shutil.copy(binary, folder)
+    shutil.copy(program, folder / "pgstead")
     with socket.create_server(("127.0.77.1", 0)) as free:
         (folder / "node.toml").write_text(f'name = "bench"\nhost = "127.0.77.1"\nport = {free.getsockname()[1]}\ndata_dir = "{folder}/node"\n')
+    run("pgstead init && pgstead repository new-key >key && (pgstead node run >node.log 2>&1 & echo $! >node.pid)")
+    until(lambda: run(f"pgstead repository add near --url {folder}/near --recovery-key-file key"))
+    run("pgstead cluster create app --members 1 --set shared_buffers=128MB")
+    own = next(folder.glob("node/run/*/.s.PGSQL.*[0-9]"))
+    return f"host={own.parent} port={own.suffix[1:]} dbname=app"
+
+
+def start_peer():
     (folder / "peer.conf").write_text(
         f"[global]\nrepo1-path={folder}/peer-repo\nlock-path={folder}\nspool-path={folder}\nlog-level-file=off\nprocess-max={os.cpu_count()}\n"
         f"compress-type=zst\ncompress-level=1\nrepo1-bundle=y\nstart-fast=y\n[peer]\npg1-path={folder}/peer\npg1-socket-path={folder}\n")
-    run("pgstead init && pgstead repository new-key >key && (pgstead node run >node.log 2>&1 &)")
-    until(lambda: run(f"pgstead repository add near --url {folder}/near --recovery-key-file key"))
-    run("pgstead cluster create app --members 1 --set shared_buffers=128MB")
     run("initdb -k peer")
     with open(folder / "peer/postgresql.conf", "a") as settings:
         settings.write(f"listen_addresses = ''\nunix_socket_directories = '{folder}'\narchive_mode = on\narchive_command = 'pgbackrest archive-push %p'\n")
     run("pg_ctl -D peer -l peer.log start && pgbackrest stanza-create")
-    own = next(folder.glob("node/run/*/.s.PGSQL.*[0-9]"))
-    servers = f"host={own.parent} port={own.suffix[1:]} dbname=app", f"host={folder} dbname=postgres"
+    return f"host={folder} dbname=postgres"
+
+
+def start():
+    servers = start_node(binary), start_peer()
     for server in servers:
         run(f'pgbench -i -q -s {scale} "{server}"')
         sql(server, "CHECKPOINT")
@@ -129,8 +172,8 @@ def one_round(number, own, peer):
 def lone_rows(own):
     for _ in range(10):
         sql(own, "INSERT INTO pgbench_history (tid) VALUES (1)")
-        begun, end = time.monotonic(), int(sql(own, "SELECT pg_current_wal_flush_lsn() - '0/0'"))
-        until(lambda: any(int(piece.name[:16], 16) >= end for piece in folder.glob("near/clusters/*/wal/*") if "#" not in piece.name))
+        begun = time.monotonic()
+        await_shipped(own)
         yield time.monotonic() - begun
 
 
@@ -152,16 +195,143 @@ def clean_up():
     shutil.rmtree(folder, ignore_errors=True)
 
 
-try:
+def backups():
     own, peer = start()
     for number in range(rounds):
         one_round(number, own, peer)
-    size = json.loads(run("pgstead backup list app --output json"))[0]["backups"][-1]["size_bytes"]
-    print(f"{size / 1e9:.2f} GB, medians of {rounds} rounds, {run('pgbackrest version')}\n| point | program | s | CPU s | MB written |")
-    for (point, who), values in sorted(figures.items()):
-        print(f"| {point} | {who} |", *(f"{statistics.median(column):.2f} |" for column in zip(*values)))
+    print(f"{backup_size():.2f} GB, medians of {rounds} rounds, {run('pgbackrest version')}")
+    print_figures()
     print(f"a lone row is in the repository after {max(lone_rows(own)):.1f} s at most")
     for who, server, backup in ("pgstead", own, "pgstead backup create app --full"), ("pgBackRest", peer, "pgbackrest backup --type=full"):
         print(f"pgbench is {statistics.median(slowdown(server, backup) for _ in range(rounds)):.0f} % slower during backups by {who}")
-finally:
-    clean_up()
+
+
+def grow(own, peer, added):
+    """Adds gigabytes of wide rows, which are cheap to write. The peer writes no WAL for them; pgstead ships as much as it gets data."""
+    run("pg_ctl -D peer -l peer.log -o '-c wal_level=minimal -c archive_mode=off -c max_wal_senders=0' restart")
+    parts = math.ceil(added * 4)
+    for _ in range(parts):
+        table, rows = f"ballast_{time.monotonic_ns()}", round(added / parts * 1e9 / 2048)
+        for server in own, peer:
+            sql(server, f"CREATE TABLE {table} WITH (autovacuum_enabled = off) AS "
+                        f"SELECT id, repeat(md5(id::text), 61) AS filler FROM (SELECT generate_series(1, {rows}) AS id) ids")
+        await_shipped(own)
+    run("pg_ctl -D peer -l peer.log stop && pg_ctl -D peer -l peer.log start")
+    run("pgstead backup create app && pgbackrest backup --type=full")
+
+
+def undo_at(size, own, peer):
+    def change_and_drop(server):
+        sql(server, "UPDATE orders SET total = total + 1 WHERE id % 1000 = 0")
+        moment = sql(server, "SELECT now()")
+        sql(server, "DROP TABLE orders")
+        return moment
+
+    def check(server):
+        if sql(server, "SELECT count(*) FROM orders") != str(ORDERS):
+            raise RuntimeError("the table has lost rows")
+
+    for _ in range(rounds):
+        # Each round replays the same WAL.
+        run("pgstead backup create app")
+        point, moment = f"table back, {size}", change_and_drop(peer)
+        change_and_drop(own)
+        await_shipped(own)
+        run("pgbackrest --archive-timeout=600 check")
+        measure(point, "pgstead", "pgstead cluster recover app --table orders --before-drop")
+        until(lambda: len(json.loads(run("pgstead cluster list --output json"))) == 1)
+        measure(point, "pgBackRest", f"pgbackrest restore --pg1-path={folder}/copy --type=time --target='{moment}' --target-action=promote "
+                "--archive-mode=off && pg_ctl -D copy -l copy.log -o '-p 5433 -c hot_standby=off' start",
+                then=lambda: sql(f"{peer} port=5433", "SELECT 1")
+                and not run(f'pg_dump -t orders "{peer} port=5433" | psql -Xq1 -v ON_ERROR_STOP=1 "{peer}" >/dev/null'))
+        run("pg_ctl -D copy -m immediate stop && rm -r copy")
+        check(own)
+        check(peer)
+
+    snapshot = json.loads(run("pgstead snapshot create app --output json"))["id"]
+    for _ in range(rounds):
+        sql(own, "UPDATE orders SET total = total + 1 WHERE id % 1000 = 0")
+        moment = sql(own, "SELECT now()")
+        sql(own, "UPDATE orders SET total = 0 WHERE id = 1")
+        await_shipped(own)
+        measure(f"restore from a snapshot, {size}", "pgstead", f"pgstead cluster restore app copy --at '{moment}' | grep {snapshot} "
+                "&& pgstead psql copy -- -c 'CREATE TABLE written AS SELECT 1'")
+        run("pgstead cluster delete copy --now --yes")
+    run(f"pgstead snapshot remove {snapshot}")
+    if "begins again with the whole backup" in (log := (folder / "node.log").read_text()) or "cannot be used" in log:
+        raise RuntimeError(f"a whole backup was fetched:\n{log}")
+
+
+def undo():
+    own, peer = start_node(binary), start_peer()
+    run("pgstead cluster update app --repository near && pgstead backup create app")
+    # The oldest loss, so that a search for it passes all WAL.
+    sql(own, "CREATE TABLE first (id int)")
+    sql(own, "DROP TABLE first")
+    for server in own, peer:
+        sql(server, "CREATE TABLE orders (id serial PRIMARY KEY, total int, note text); "
+                    f"INSERT INTO orders (total, note) SELECT n, md5(n::text) || md5((-n)::text) FROM generate_series(1, {ORDERS}) n")
+    small, large = f"{gigabytes / 10:g} GB", f"{gigabytes:g} GB"
+    for size, added in (small, gigabytes / 10), (large, gigabytes * 0.9):
+        grow(own, peer, added)
+        undo_at(size, own, peer)
+    for _ in range(rounds):
+        measure("find, all losses", "pgstead", "pgstead backup find app --limit 1000 | grep -w first")
+        measure("find, one table", "pgstead", "pgstead backup find app --table first | grep -w first")
+    has_reflinks = run("cp --reflink=always key key.copy && echo yes || echo no")
+    print(f"{backup_size():.2f} GB, {flushed(own) / 1e9:.2f} GB of WAL, reflinks: {has_reflinks}, medians of {rounds} rounds, {run('pgbackrest version')}")
+
+    def ratio(one, other):
+        seconds, other_seconds = (statistics.median(values[0] for values in figures[key]) for key in (one, other))
+        return f"{seconds / other_seconds:.2f}"
+
+    ratios = [f"{point}, {large} to {small}: {ratio((f'{point}, {large}', 'pgstead'), (f'{point}, {small}', 'pgstead'))}"
+              for point in ("table back", "restore from a snapshot")]
+    ratios.append(f"table back, {large}, to pgBackRest: {ratio((f'table back, {large}', 'pgstead'), (f'table back, {large}', 'pgBackRest'))}")
+    print_figures()
+    print(*ratios, sep="\n")
+
+
+def shipping_cost(program):
+    """CPU seconds of the daemon for a gigabyte of WAL. Short transactions of narrow rows have the most records for the index."""
+    own = start_node(program)
+    run("pgstead cluster update app --repository near && pgstead backup create app")
+    sql(own, "CREATE TABLE narrow (id int PRIMARY KEY, total int)")
+    (folder / "load.sql").write_text(
+        f"SET synchronous_commit = off; DO $$ BEGIN FOR n IN 1..{max(1000, round(gigabytes * 750))} LOOP "
+        "INSERT INTO narrow SELECT generate_series(n * 100, n * 100 + 99), 0; UPDATE narrow SET total = 1 WHERE id >= n * 100; "
+        "DELETE FROM narrow WHERE id >= n * 100 + 50; COMMIT; END LOOP; END $$; SET synchronous_commit = on; INSERT INTO narrow VALUES (0, 0);")
+    daemon = Path("/proc", (folder / "node.pid").read_text().strip(), "stat")
+
+    def counters():
+        await_shipped(own)
+        return sum(map(int, daemon.read_text().rsplit(")", 1)[1].split()[11:13])) / os.sysconf("SC_CLK_TCK"), flushed(own) / 1e9
+
+    before = counters()
+    run(f'psql -Xq -v ON_ERROR_STOP=1 -f load.sql "{own}"')
+    seconds, wal = (after - first for after, first in zip(counters(), before))
+    print(f"shipping by {program}: {seconds:.2f} CPU s for {wal:.2f} GB", file=sys.stderr)
+    return seconds / wal
+
+
+def in_empty_folder(part, *arguments):
+    folder.mkdir(exist_ok=True, mode=0o700)
+    try:
+        return part(*arguments)
+    finally:
+        clean_up()
+
+
+def shipping():
+    programs = [binary, *([options.beside.resolve()] if options.beside else [])]
+    costs = [[in_empty_folder(shipping_cost, program) for program in programs] for _ in range(rounds)]
+    own, *beside = (statistics.median(column) for column in zip(*costs))
+    print(f"WAL shipping takes {own:.2f} CPU s per GB", *(f"{own / cost:.2f} of {options.beside}, which takes {cost:.2f}" for cost in beside), sep="; ")
+
+
+if "backups" in options.only:
+    in_empty_folder(backups)
+if "undo" in options.only:
+    in_empty_folder(undo)
+if "shipping" in options.only:
+    shipping()

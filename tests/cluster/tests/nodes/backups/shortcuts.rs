@@ -35,8 +35,8 @@ async fn restores(bed: &Bed, options: &str, rows: &str, planned: &str, is_used: 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_begins_with_the_nearest_snapshot_and_never_stops_inside_it() -> anyhow::Result<()> {
-    let bed = Bed::with_backups(1, "", "").await?;
-    bed.as_superuser(1, &format!("{MARK}; alter system set autovacuum = off")).await?;
+    let bed = Bed::with_backups(1, "", "--set autovacuum=off").await?;
+    bed.as_superuser(1, MARK).await?;
     let one = bed.insert(1).await?;
     let two = bed.insert(2).await?;
     let early = snapshot(&bed, "").await?;
