@@ -8,7 +8,7 @@ use crate::admin_requests::{
     access_tokens, gateway_sessions, leader_changes, lock_out, maintenance, minor_upgrade, objects, prewarm, queries,
     runtime_change, sleep,
 };
-use crate::backups::{self, peer_requests, resumed_copy};
+use crate::backups::{self, carrier, peer_requests, resumed_copy, table_recovery};
 use crate::controller::ReportRefused;
 use crate::error_chain::chain;
 use crate::images::{self, LayerRequest};
@@ -160,6 +160,12 @@ fn among_members(handlers: Handlers<Internal>) -> Handlers<Internal> {
             Ok(near_copy::serve(&asked, cluster, &node.backend.instances, &node.reports).await.map_err(String::from)?)
         })
         .on(resumed_copy::ASK, pages)
+        .on(table_recovery::TELL, |node, call, (recovery, step)| async move {
+            node.backend.take_recovery_step(&call, recovery, step).await
+        })
+        .on(carrier::MATCH, |node, _, asked| {
+            carrier::answer(node.backend.backups.nodes.clone(), node.backend.instances.clone(), asked)
+        })
         .on(prewarm::HOT_BLOCKS, |node, _, (member, known)| async move {
             let instance = node.backend.instances.get(member).map_err(Declined::unavailable)?;
             instance.hot_blocks(known).await.map_err(Declined::unavailable)

@@ -3,6 +3,7 @@
 
 mod before_sleep;
 mod build_standby;
+pub mod carrier;
 mod copy_files;
 pub mod detached_threads;
 mod ended;
@@ -24,6 +25,7 @@ mod spec_copy;
 mod state;
 pub mod status;
 mod supervise;
+pub mod table_recovery;
 mod take_backup;
 
 pub use serve_peer_requests::serve;

@@ -5,6 +5,7 @@ use super::detached_threads::stoppable;
 use super::peer_requests::Nodes;
 use super::restore_upgraded::{self, AcrossUpgrade};
 use super::shortcuts;
+use super::table_recovery::Carrying;
 use anyhow::Context;
 use pgstead_backups::{Error, Progress, Repository, Shortcut, Unfinished, can_replay_again, restore_tables};
 use pgstead_replication::AnyInstance;
@@ -100,6 +101,13 @@ impl Restores {
         old_version: super::restore_upgraded::FindVersion<'_>,
     ) -> anyhow::Result<()> {
         let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
+        let say = |text: String| reported.set(Stage::Doing(text));
+        let carrying =
+            from.recovers.as_deref().map(|asked| Carrying { nodes, instance, copy: cluster, asked, say: &say });
+        if let Some(carrying) = &carrying {
+            // An earlier attempt may have committed.
+            carrying.settle().await?;
+        }
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
             let upgrade = AcrossUpgrade::find(from, &repository, old_version).await?;
@@ -107,6 +115,14 @@ impl Restores {
             let (repository, reported) = (&repository, &reported);
             let mut filling = Filling { nodes, instance, repository, reported, upgrade, from: from.clone(), only };
             filling.fetch_and_replay().await?;
+            if let Some(carrying) = &carrying {
+                // This ends with an error, or when the copy is deleted.
+                loop {
+                    let lacking = carrying.run(filling.only.is_some()).await;
+                    filling.give_up_shortcuts(&lacking).await?;
+                    filling.fetch_and_replay().await?;
+                }
+            }
             let prepared = instance.restored_prepared().await?;
             if from.drill {
                 // A restore drill rolls back the prepared transactions in the restored data. Their locks would otherwise make the drill's
@@ -142,7 +158,7 @@ impl Restores {
         };
         let failure = match restore.await {
             Ok(()) if !from.drill => return Ok(instance.complete_restore().await?),
-            Err(error) if !from.drill && error.downcast_ref().is_some_and(Error::may_pass) => {
+            Err(error) if !from.tests_backup() && error.downcast_ref().is_some_and(Error::may_pass) => {
                 return Err(error);
             }
             outcome => outcome.err().map(|why| format!("{why:#}")),
@@ -235,7 +251,7 @@ async fn fall_back(
     error: anyhow::Error,
     reported: &ReportedRestore<'_>,
 ) -> anyhow::Result<Restored> {
-    let Some(Error::NeedsOlderBackup { why, older }) = error.downcast_ref().filter(|_| !from.drill) else {
+    let Some(Error::NeedsOlderBackup { why, older }) = error.downcast_ref().filter(|_| !from.tests_backup()) else {
         return Err(error);
     };
     // Record the switch to the older backup before making it: after a restart, `can_replay_again` must check the WAL of the backup that is

@@ -20,6 +20,7 @@ mod rebalancing;
 mod record_format;
 mod rollbacks;
 mod runner;
+mod table_recoveries;
 mod upgrade_forks;
 
 use crate::admin_requests::node_backend::NodeBackend;
@@ -49,6 +50,7 @@ const ALL: &[Listed<NodeBackend>] = &[
     listed::<_, rebalancing::Rebalancing>(),
     listed::<_, record_format::RecordFormat>(),
     listed::<_, rollbacks::Rollbacks>(),
+    listed::<_, table_recoveries::TableRecoveries>(),
     listed::<_, upgrade_forks::UpgradeFork>(),
 ];
 

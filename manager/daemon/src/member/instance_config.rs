@@ -7,6 +7,7 @@ use crate::member_state::durable_notes::Notes;
 use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
 use pgstead_replication::instance::{ServerTls, SourceLogin, UpstreamSource};
+use pgstead_replication::link::Carrier;
 use pgstead_replication::{AnyInstance, GuardLaunch, InstanceConfig, InstanceError};
 use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Source};
@@ -52,6 +53,7 @@ pub fn instance_config(
     // While a name passes from one cluster to another, neither may claim it. A container could not follow the links.
     let has_name = cluster.aside.is_none() && cluster.takes_place.is_none();
     let is_linked = has_name && cluster.spec.archive_command().is_some() && environment.runtime == Runtime::Process;
+    let carrier = cluster.running_recovery().map(|recovery| Carrier::sql_name(recovery.asked.operation));
     let config = InstanceConfig {
         bin_dir: Default::default(),
         container: None,
@@ -72,7 +74,7 @@ pub fn instance_config(
         logical_replication: cluster.spec.logical_replication,
         clients: cluster.spec.clients.clone(),
         denied: context.consensus.record().trust.lock_outs.denied_addresses(),
-        links: context.consensus.record().links_of(cluster.id).map(|link| link.sql_name()).collect(),
+        links: context.consensus.record().links_of(cluster.id).map(|link| link.sql_name()).chain(carrier).collect(),
         guard: GuardLaunch {
             program: context.binary.clone(),
             args: vec!["guard".to_string()],

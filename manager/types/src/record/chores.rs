@@ -15,6 +15,8 @@ pub enum Chore {
     MinorUpgrade,
     /// The cluster has a pause of its own.
     Pause,
+    /// A table recovery has ended, and its login must be dropped.
+    RecoveryLogin,
     /// The spec allows automatic rebalancing.
     Rebalance,
     /// The cluster has not reached the last stage of certificates.
@@ -30,6 +32,7 @@ impl Chore {
             (Self::HomeRegions, cluster.has_placement_work()),
             (Self::MinorUpgrade, minor.running().is_some() || minor.rehearses.is_some()),
             (Self::Pause, cluster.planned.pause.is_some()),
+            (Self::RecoveryLogin, cluster.recovery_to_clean_up().is_some() && cluster.check_active().is_ok()),
             (Self::Rebalance, cluster.spec.rebalance),
             (Self::TrustStage, cluster.secrets.trust.stage != TrustStage::NodeKeys),
         ];

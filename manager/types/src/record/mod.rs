@@ -68,6 +68,7 @@ use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId
 use crate::network::settings::NetworkSettings;
 use crate::projects::Quotas;
 use crate::secret::Secret;
+use crate::server_address::{HostPort, ServerAddress, SslMode};
 use crate::shared_map::SharedMap;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
@@ -317,6 +318,17 @@ impl Record {
     /// The clusters that take part in a rollback or a table recovery, follow a source, or feed a standby cluster.
     pub fn paired_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
         self.clusters_with(Key::Paired)
+    }
+    /// The address of all members of a cluster, without a login.
+    pub fn address_of_members(&self, cluster: &ClusterRecord) -> ServerAddress {
+        let nodes = cluster.members.values().filter_map(|member| self.nodes.get(&member.node));
+        ServerAddress {
+            hosts: nodes.map(|node| HostPort { host: node.host.clone(), port: cluster.ports.postgres }).collect(),
+            database: "postgres".to_string(),
+            sslmode: SslMode::VerifyFull,
+            root_cert_pem: Some(cluster.secrets.authorities().bundle()),
+            ..ServerAddress::default()
+        }
     }
     pub fn clusters_lacking_extras(&self) -> std::vec::IntoIter<&ClusterRecord> {
         self.clusters_with(Key::LacksExtras)

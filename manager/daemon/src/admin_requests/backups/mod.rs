@@ -13,6 +13,7 @@ mod restored_spec;
 mod restores;
 mod show_and_verify;
 mod standby_plan;
+mod table_recovery;
 
 use super::node_backend::NodeBackend;
 use crate::backups::detached_threads::{blocking, open_in_time};
@@ -22,7 +23,7 @@ use crate::backups::status::archive_view;
 use api_errors::refused;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
-use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
+use pgstead_api::backups::{BackupService, JobAsked, RecoveryAsked, RestoreBody};
 use pgstead_api::caller::Caller;
 use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use pgstead_types::backups::{BackupNote, Location, LossFilter, Losses, RecoveryKey, Target};
@@ -161,6 +162,15 @@ impl BackupService for NodeBackend {
 
     async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected> {
         self.backups.nodes.ask_leader(cluster, &Call::Mark { cluster, name }).await.map_err(refused)
+    }
+
+    async fn recover_tables(
+        &self,
+        cluster: ClusterId,
+        asked: RecoveryAsked,
+        caller: &Caller,
+    ) -> Result<RestoreView, Rejected> {
+        self.begin_table_recovery(cluster, asked, caller).await
     }
 
     async fn restore(

@@ -16,7 +16,7 @@ use pgstead_backups::{Catalog, Error, Plan, plan_across};
 use pgstead_core::{PlacementRequest, place};
 use pgstead_types::backups::{Moment, Target};
 use pgstead_types::placement::Against;
-use pgstead_types::record::{ClusterRecord, Command, MOVING, NewCluster, Record, Restored, TakesPlace};
+use pgstead_types::record::{ClusterRecord, Command, MOVING, NewCluster, Record, Recovers, Restored, TakesPlace};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{BackupId, Bytes, ClusterId, NodeId, OperationId, WallTime};
 use std::collections::BTreeSet;
@@ -49,11 +49,25 @@ impl NodeBackend {
         asked: RestoreBody,
         caller: Option<&Caller>,
     ) -> Result<RestoreView, Rejected> {
+        self.begin_copy(source, target, asked, caller, None).await
+    }
+
+    /// With `recovers`, the drill that is `asked` becomes the temporary copy of a table recovery.
+    pub(super) async fn begin_copy(
+        &self,
+        source: &str,
+        target: Option<Target>,
+        asked: RestoreBody,
+        caller: Option<&Caller>,
+        recovers: Option<Recovers>,
+    ) -> Result<RestoreView, Rejected> {
         let (is_standby, delay) = (asked.purpose == RestorePurpose::Standby, standby_plan::delay_of(&asked));
         if is_standby {
             self.ensure_format(MOVING, "a standby cluster").await?;
         }
-        let planned = match self.best_plan(source, target, &asked).await {
+        // A table recovery wants the data, and no verdict on the repository.
+        let purpose = if recovers.is_some() { RestorePurpose::NewCluster } else { asked.purpose };
+        let planned = match self.best_plan(source, target, &RestoreBody { purpose, ..asked.clone() }).await {
             Err(Rejected::Conflict { why }) => {
                 return Err(self.with_namesakes(why, source, asked.repository.as_deref(), caller).await);
             }
@@ -133,6 +147,8 @@ impl NodeBackend {
             verifiers: None,
             drill: asked.purpose == RestorePurpose::Drill,
             sql: asked.sql,
+            recovers: recovers.map(Box::new),
+            snapshot: None,
         };
         // A drill is there to test the backup.
         if !(is_standby || restored.tests_backup() || asked.from_backup.is_some()) {
@@ -153,6 +169,7 @@ impl NodeBackend {
             new.secrets.roles.known = live.map(|live| live.secrets.roles.known.clone()).unwrap_or_default();
         }
         let operation = takes_place.as_ref().map_or(new.operation, |place| place.operation);
+        let (operation, of) = restored.recovers.as_ref().map_or((operation, new.id), |it| (it.operation, it.into));
         let view = RestoreView {
             plan: (&restored).into(),
             nodes: new
@@ -161,7 +178,7 @@ impl NodeBackend {
                 .filter_map(|member| record.nodes.get(&member.node))
                 .map(|node| node.name.clone())
                 .collect(),
-            accepted: (!asked.dry_run).then_some(AcceptedView { operation, cluster: new.id, warnings: Vec::new() }),
+            accepted: (!asked.dry_run).then_some(AcceptedView { operation, cluster: of, warnings: Vec::new() }),
             settings: pgstead_api::hidden_settings(new.spec.effective_settings()),
             left_out,
             warnings,

@@ -1,15 +1,19 @@
-//! Begins a table recovery: finds its target, and restores the temporary copy. `crate::backups::table_recovery` does the rest.
+//! The controller's part of a table recovery: it finds the target, orders the temporary copy, and records the steps of the copy's node.
 
+use super::api_errors::refused;
 use super::losses::last_drop;
-use crate::admin_requests::node_backend::NodeBackend;
+use crate::admin_requests::node_backend::{NodeBackend, PROPOSE_TIMEOUT};
 use crate::admin_requests::rollback::free_name;
+use crate::backups::carrier::{Login, Recovery};
+use crate::backups::table_recovery::Standing;
+use crate::network::calls::{Declined, Incoming};
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RecoveryAsked, RestoreBody, RestorePurpose};
 use pgstead_api::caller::Caller;
 use pgstead_api::view::RestoreView;
 use pgstead_types::backups::{LossFilter, Objects, Target};
-use pgstead_types::record::{OPERATOR, Recovers};
-use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::record::{Command, OPERATOR, Recovers, RecoveryStep};
+use pgstead_types::{Bytes, ClusterId, OperationId, WallTime};
 use uuid::Uuid;
 
 impl NodeBackend {
@@ -53,11 +57,58 @@ impl NodeBackend {
                 Target::BeforeLoss(dropped.id)
             }
         };
+        self.drop_recovery_login(into).await?;
         let name = Some(free_name(&record, source, "recovery")?);
         let body = RestoreBody { purpose: RestorePurpose::Drill, name, repository, ..RestoreBody::default() };
         let recovers = Recovers { operation: OperationId::from_uuid(Uuid::now_v7()), into, wanted, dry_run };
         let mut view = self.begin_copy(&into.to_string(), Some(target), body, Some(caller), Some(recovers)).await?;
         view.warnings.append(&mut warnings);
         Ok(view)
+    }
+
+    pub(crate) async fn take_recovery_step(
+        &self,
+        call: &Incoming,
+        recovery: Recovery,
+        step: Option<RecoveryStep>,
+    ) -> Result<Standing, Declined> {
+        // The copy's node loads again unless it hears of an allowed commit, so the answer must not come from an old record.
+        self.consensus.confirm_leadership(PROPOSE_TIMEOUT).await.map_err(Declined::unavailable)?;
+        let (Recovery { cluster, operation }, record) = (recovery, self.consensus.record());
+        let ended = || "the recovery has ended".to_string();
+        let copy = recovery.copy(&record).ok_or_else(ended)?;
+        call.only_from(copy.members.values().next().map(|member| member.node))?;
+        if let Some(step) = step {
+            match self.propose(Command::TableRecovery { at: WallTime::now(), cluster, operation, step }).await {
+                Ok(_) => {}
+                Err(Rejected::Refused(why)) => return Err(why.to_string().into()),
+                Err(why) => return Err(Declined::unavailable(why)),
+            }
+        }
+        let view = self.controller.view().ok_or_else(|| Declined::unavailable("the controller is changing"))?;
+        let into = self.cluster(cluster).map_err(|_| ended())?;
+        let rooms = into.members.values().filter_map(|member| {
+            let storage = view.observed.nodes.get(&member.node)?.report.storage.as_ref()?;
+            let pool = storage.pool_for(into.spec.storage_class.as_deref())?;
+            // As in a restore, a reserve stays for the other clusters in the pool.
+            let spare = pool.free.0 - (pool.free.0 / 2).min(pool.total.0 / 10);
+            Some((Bytes(spare), record.nodes.get(&member.node)?.name.clone()))
+        });
+        let room = rooms.min();
+        Ok(Standing { stage: into.planned.recovery.ok_or_else(ended)?.stage, room })
+    }
+
+    /// Cleans up after the cluster's last recovery, unless that is done.
+    pub(crate) async fn drop_recovery_login(&self, cluster: ClusterId) -> Result<(), Rejected> {
+        let last = self.cluster(cluster)?.recovery_to_clean_up().map(|last| last.asked.operation);
+        let Some(operation) = last else { return Ok(()) };
+        let dropped = Recovery { cluster, operation }.ensure(&self.backups.nodes, Login::Dropped).await;
+        dropped.map_err(|why| refused(format!("the last table recovery cannot be cleaned up yet: {why:#}")))?;
+        let step = RecoveryStep::CleanUp;
+        match self.propose(Command::TableRecovery { at: WallTime::now(), cluster, operation, step }).await {
+            // The chore and the next request may both be here.
+            Ok(_) | Err(Rejected::Refused(_)) => Ok(()),
+            Err(why) => Err(why),
+        }
     }
 }

@@ -5,8 +5,8 @@ use crate::admin_requests::node_backend::NodeBackend;
 use crate::error_chain::chain;
 use pgstead_replication::link::{DumpRequest, Login, SchemaSource, Sides};
 use pgstead_types::links::{Job, JobDone, Link, LinkState, Side};
-use pgstead_types::record::{ClusterRecord, Lifecycle, Record};
-use pgstead_types::server_address::{HostPort, ServerAddress, SslMode};
+use pgstead_types::record::{Lifecycle, Record};
+use pgstead_types::server_address::ServerAddress;
 use pgstead_types::{ClusterId, Epoch, Tick};
 use std::time::Duration;
 
@@ -28,22 +28,11 @@ impl Route {
         let active =
             |side| record.clusters.get(&link.cluster_on(side)?).filter(|held| held.lifecycle == Lifecycle::Active);
         let address = |side| match link.cluster_on(side) {
-            Some(_) => active(side).map(|cluster| Login::Admin.at(link, &members_of(record, cluster))),
+            Some(_) => active(side).map(|cluster| Login::Admin.at(link, &record.address_of_members(cluster))),
             None => link.server().cloned(),
         };
         let leader = |side| active(side).map(|cluster| (cluster.epoch, cluster.is_confirmed()));
         Self { addresses: Side::BOTH.map(address), leaders: Side::BOTH.map(leader) }
-    }
-}
-
-fn members_of(record: &Record, cluster: &ClusterRecord) -> ServerAddress {
-    let nodes = cluster.members.values().filter_map(|member| record.nodes.get(&member.node));
-    ServerAddress {
-        hosts: nodes.map(|node| HostPort { host: node.host.clone(), port: cluster.ports.postgres }).collect(),
-        database: "postgres".to_string(),
-        sslmode: SslMode::VerifyFull,
-        root_cert_pem: Some(cluster.secrets.authorities().bundle()),
-        ..ServerAddress::default()
     }
 }
 

@@ -13,6 +13,7 @@ pub fn calc_destinations(record: &Record, cluster: &ClusterRecord) -> BTreeSet<D
         Some(Source::Server(server)) => servers.extend(&server.address.hosts),
         Some(Source::Repository(_)) | None => {}
     }
+    clusters.extend(cluster.recovers().map(|asked| asked.into));
     for link in record.links_of(cluster.id) {
         clusters.extend(Side::BOTH.into_iter().filter_map(|side| link.cluster_on(side)));
         servers.extend(link.server().into_iter().flat_map(|server| &server.hosts));
@@ -27,7 +28,8 @@ pub fn calc_destinations(record: &Record, cluster: &ClusterRecord) -> BTreeSet<D
     // Until a change to the runtime process is complete, some members are still behind the filter, and the spec has no `egress`.
     let previous = cluster.unproven.as_ref().and_then(|unproven| unproven.environment.as_ref());
     let previous = previous.filter(|_| !cluster.spec.is_isolated()).into_iter().flat_map(|previous| &previous.egress);
-    needed.chain(cluster.spec.egress.iter().chain(previous).cloned()).collect()
+    let allowed = cluster.spec.egress.iter().chain(previous).filter(|_| cluster.recovers().is_none());
+    needed.chain(allowed.cloned()).collect()
 }
 
 /// A worker knows other workers' clusters only from the directory.

@@ -31,10 +31,11 @@ pub enum RecoveryStage {
     /// Nothing has been committed, and nothing will be without [`RecoveryStep::Commit`].
     Loading,
     /// The load may have been committed. With `proof`, any later leader can tell.
-    Committing {
-        proof: String,
-    },
+    Committing { proof: String },
+    /// The operation has its result. The cluster may still have the login with which the objects were loaded.
     Ended,
+    /// That login is gone.
+    CleanedUp,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,4 +56,5 @@ pub enum RecoveryStep {
         report: Option<RecoveryReport>,
     },
     Cancel,
+    CleanUp,
 }

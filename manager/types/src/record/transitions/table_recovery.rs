@@ -14,7 +14,13 @@ const MAY_BE_COMMITTED: &str = "The load may have been committed; look in the cl
 
 impl ClusterRecord {
     pub fn running_recovery(&self) -> Option<&TableRecovery> {
-        self.planned.recovery.as_deref().filter(|recovery| recovery.stage != RecoveryStage::Ended)
+        let recovery = self.planned.recovery.as_deref();
+        recovery.filter(|held| matches!(held.stage, RecoveryStage::Loading | RecoveryStage::Committing { .. }))
+    }
+
+    /// The last recovery, from its end until its login is dropped.
+    pub fn recovery_to_clean_up(&self) -> Option<&TableRecovery> {
+        self.planned.recovery.as_deref().filter(|held| held.stage == RecoveryStage::Ended)
     }
 
     /// `Some` for the temporary copy of a table recovery.
@@ -47,6 +53,9 @@ impl Record {
     ) -> Result<(), Refusal> {
         let into = self.clusters.get(&asked.into).ok_or_else(|| not_found("cluster", asked.into))?;
         self.check_can_recover(into)?;
+        if into.recovery_to_clean_up().is_some() {
+            return Err(conflict("the last table recovery is not cleaned up yet; try again"));
+        }
         asked.wanted.check().map_err(conflict)?;
         if !restored.drill {
             return Err(conflict("the copy of a table recovery must never serve"));
@@ -67,7 +76,8 @@ impl Record {
         step: &RecoveryStep,
     ) -> Result<(), Refusal> {
         let into = self.clusters.get(&id).ok_or_else(|| not_found("cluster", id))?;
-        let running = into.running_recovery().filter(|held| held.asked.operation == operation);
+        let held = if *step == RecoveryStep::CleanUp { into.recovery_to_clean_up() } else { into.running_recovery() };
+        let running = held.filter(|held| held.asked.operation == operation);
         let mut recovery = running.ok_or_else(|| conflict("that table recovery has ended"))?.clone();
         match (step, recovery.stage.clone()) {
             (RecoveryStep::Commit { proof, .. }, RecoveryStage::Committing { proof: held }) if *proof == held => {}
@@ -92,6 +102,7 @@ impl Record {
                     "the tables are being committed, which cannot be taken back; run `pgstead operation wait {operation}`"
                 )));
             }
+            (RecoveryStep::CleanUp, _) => recovery.stage = RecoveryStage::CleanedUp,
             (RecoveryStep::End { failure, report }, stage) => {
                 recovery.report = report.clone().or(recovery.report.take());
                 let is_open = stage != RecoveryStage::Loading;

@@ -1,0 +1,170 @@
+//! Loads the objects of a replayed temporary copy into the running cluster, exactly once. It runs on the copy's node.
+//!
+//! The record allows each commit before it is sent. A commit with an unknown outcome is settled before anything else is tried.
+
+use super::carrier::{self, Login, Recovery};
+use super::peer_requests::Nodes;
+use crate::network::calls::{Call, CallError};
+use crate::network::peers::PeerAddress;
+use http::StatusCode;
+use pgstead_replication::instance::{LoadOrder, Loaded, settle_load};
+use pgstead_replication::{AnyInstance, InstanceError};
+use pgstead_types::backups::RecoveryReport;
+use pgstead_types::record::{ClusterRecord, Record, Recovers, RecoveryStage, RecoveryStep};
+use pgstead_types::server_address::ServerAddress;
+use pgstead_types::{Bytes, Tick};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Asks the controller to record a step, if there is one.
+pub const TELL: Call<(Recovery, Option<RecoveryStep>), Standing> =
+    Call::new("/internal/table-recovery/step", Duration::from_secs(15));
+
+/// A load is given up when it has failed this often, and for this long. Failures without a leader do not count for the time.
+const FAILURES_MAX: u32 = 3;
+const PATIENCE: Duration = Duration::from_secs(60);
+const AGAIN: Duration = Duration::from_millis(500);
+
+#[derive(Serialize, Deserialize)]
+pub struct Standing {
+    pub stage: RecoveryStage,
+    /// The least space that a member's pool can spare, with the name of its node.
+    pub room: Option<(Bytes, String)>,
+}
+
+pub struct Carrying<'a> {
+    pub nodes: &'a Nodes,
+    pub instance: &'a AnyInstance,
+    pub copy: &'a ClusterRecord,
+    pub asked: &'a Recovers,
+    pub say: &'a (dyn Fn(String) + Send + Sync),
+}
+
+impl Carrying<'_> {
+    /// Ends the recovery. It returns only if a copy that `is_partial` lacks a file. Otherwise the copy's deletion drops this future.
+    pub async fn run(&self, is_partial: bool) -> anyhow::Error {
+        let (mut failures, mut waited) = (0, Duration::ZERO);
+        loop {
+            let begun = Tick::now();
+            let Err(error) = self.attempt().await else { continue };
+            if is_partial && error.downcast_ref().is_some_and(InstanceError::lacks_file_of_copy) {
+                return error;
+            }
+            let why = format!("{error:#}");
+            tracing::warn!(cluster = %self.copy.spec.name, %why, "the load of a table recovery has failed");
+            failures += 1;
+            if failures >= FAILURES_MAX && waited >= PATIENCE {
+                self.end(RecoveryReport { obstacles: vec![why], ..RecoveryReport::default() }).await;
+            }
+            (self.say)("the load has failed, and begins again".into());
+            tokio::time::sleep(AGAIN * failures.min(10)).await;
+            if self.nodes.cluster(self.asked.into).is_ok_and(|cluster| cluster.is_confirmed()) {
+                waited += Tick::now().since(begun);
+            }
+        }
+    }
+
+    /// Finds the outcome of a commit that the record has allowed, and ends the recovery if it was applied.
+    pub async fn settle(&self) -> anyhow::Result<Standing> {
+        let standing = self.tell(None).await?;
+        let RecoveryStage::Committing { proof } = standing.stage.clone() else { return Ok(standing) };
+        (self.say)("waiting for the leader to confirm the commit".into());
+        let is_applied = loop {
+            match async { anyhow::Ok(settle_load(&self.log_in().await?, &proof).await?) }.await {
+                Ok(is_applied) => break is_applied,
+                Err(why) => {
+                    tracing::warn!(cluster = %self.copy.spec.name, why = format!("{why:#}"), "the outcome of a table recovery is unknown")
+                }
+            }
+            tokio::time::sleep(4 * AGAIN).await;
+        };
+        if is_applied {
+            self.finish(RecoveryStep::End { failure: None, report: None }).await;
+        }
+        self.tell(Some(RecoveryStep::Repeat { proof })).await
+    }
+
+    /// `Ok` means that a commit was sent. The next attempt settles it.
+    async fn attempt(&self) -> anyhow::Result<()> {
+        let room = self.settle().await?.room;
+        let (wanted, dry_run) = (self.asked.wanted.clone(), self.asked.dry_run);
+        let mut order = LoadOrder { wanted, into: self.log_in().await?, dry_run: true };
+        // The objects are written twice: as files, and as WAL. If the whole copy would fit, they need not be measured first.
+        let lack = |size: Bytes| room.as_ref().filter(|(free, _)| free.0 / 2 < size.0);
+        if dry_run || self.copy.restored.as_ref().is_some_and(|from| lack(from.room()).is_some()) {
+            (self.say)("reading the definitions".into());
+            let mut report = self.instance.load_objects(&order, &|_| {}).await?.report;
+            report.obstacles.extend(lack(report.size).map(|(free, node)| {
+                format!(
+                    "the load needs {} on {node}, and its pool can spare {free}; make room there",
+                    Bytes(2 * report.size.0)
+                )
+            }));
+            if dry_run || !report.obstacles.is_empty() {
+                self.end(report).await;
+                return Ok(());
+            }
+        }
+        order.dry_run = false;
+        (self.say)("loading into the running cluster".into());
+        let progress = |percent: u8| (self.say)(format!("loading into the running cluster: {percent} %"));
+        match self.instance.load_objects(&order, &progress).await? {
+            Loaded { report, proof: None } => self.end(report).await,
+            Loaded { report, proof: Some(proof) } => {
+                self.tell(Some(RecoveryStep::Commit { proof, report: report.bounded() })).await?;
+                self.instance.commit_objects().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a recovery that has committed nothing, and never returns.
+    async fn end(&self, report: RecoveryReport) {
+        // Viewers read an operation's failure, and Postgres' messages may quote data. Only owners read the report.
+        let name = self.nodes.cluster(self.asked.into).map(|into| into.spec.name).unwrap_or_default();
+        let failure = (!self.asked.dry_run || !report.obstacles.is_empty())
+            .then(|| format!("nothing was brought back; `pgstead cluster recover {name}` shows why"));
+        self.finish(RecoveryStep::End { failure, report: Some(report.bounded()) }).await
+    }
+
+    /// Never returns.
+    async fn finish(&self, step: RecoveryStep) {
+        // A refusal means that the recovery has ended already.
+        let _ = self.tell(Some(step)).await;
+        std::future::pending().await
+    }
+
+    fn recovery(&self) -> Recovery {
+        Recovery { cluster: self.asked.into, operation: self.asked.operation }
+    }
+
+    /// Waits for a confirmed leader, and returns the address with which the load reaches it.
+    async fn log_in(&self) -> anyhow::Result<ServerAddress> {
+        let id = self.asked.into;
+        let is_led = |record: &Record| record.clusters.get(&id).is_some_and(ClusterRecord::is_confirmed);
+        if !is_led(&self.nodes.consensus.record()) {
+            (self.say)("waiting for the cluster to have a leader".into());
+            self.nodes.consensus.watch_record().wait_until(|record| is_led(record)).await?;
+        }
+        self.recovery().ensure(self.nodes, Login::Created).await?;
+        let members = self.nodes.consensus.record().address_of_members(&self.nodes.cluster(id)?);
+        Ok(carrier::of_copy(self.copy, self.asked.operation).at(&members))
+    }
+
+    /// Repeats the request until a controller has taken or refused it. Every step may be repeated.
+    async fn tell(&self, step: Option<RecoveryStep>) -> anyhow::Result<Standing> {
+        let request = (self.recovery(), step);
+        loop {
+            let controller = self.nodes.consensus.leadership().leader;
+            let to = controller.and_then(|id| self.nodes.consensus.record().nodes.get(&id).map(PeerAddress::from));
+            if let Some(to) = to {
+                match self.nodes.peers.ask(&to, TELL, &request).await {
+                    Ok(standing) => return Ok(standing),
+                    Err(CallError::Declined(it)) if it.status == StatusCode::CONFLICT => anyhow::bail!(it.why),
+                    Err(why) => tracing::debug!(%why, "the controller has not taken a step of a table recovery"),
+                }
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+}
