@@ -27,6 +27,7 @@ mod runtimes;
 mod sessions;
 mod sources;
 mod sso;
+mod table_recovery;
 mod upstreams;
 mod webhooks;
 mod witness;

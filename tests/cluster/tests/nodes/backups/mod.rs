@@ -19,6 +19,7 @@ pub mod s3_server;
 mod schedules;
 mod shortcuts;
 mod standby_from_repository;
+mod table_recovery;
 mod tablespaces;
 
 use crate::support::Bed;

@@ -237,4 +237,36 @@ fn a_leader_on_a_full_pool_hands_over_or_refuses_writes_until_space_is_freed() -
     })
 }
 
+#[test]
+fn a_full_pool_refuses_a_table_recovery_until_space_is_freed() -> anyhow::Result<()> {
+    crate::support::with_own_network(
+        || pgstead_cluster_tests::Lab::enter(1),
+        async |lab| {
+            let disk = Some(Disk::Memory { mib: DISK_MIB + 400 });
+            let bed = Bed::start_with(Setup { nodes: 1, lab: Some(lab), disk, ..Setup::default() }).await?;
+            fs::create_dir(bed.folder().join("near"))?;
+            bed.lab()?.give(1, &bed.folder().join("near"))?;
+            fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
+            bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
+            bed.run_command("cluster create app --members 1 --repository near").await?;
+            bed.sql("app", "create table t as select 1 as id").await?;
+            bed.wait_protected("app").await?;
+            bed.sql("app", "drop table t").await?;
+
+            let ballast = bed.lab()?.outside(&bed.node(1).disk()).join("ballast");
+            let file = File::create(&ballast)?;
+            let space = fstatvfs(&file)?;
+            fallocate(&file, FallocateFlags::empty(), 0, space.f_bavail * space.f_frsize - LITTLE)?;
+            bed.finding_on("app", 1, "on_full_pool").await?;
+            let recover = "cluster recover app --table t --before-drop";
+            bed.expect_refusal(recover, "pool").await?;
+            ensure!(bed.client()?.clusters().await?.len() == 1, "a copy was left");
+            file.set_len(0)?;
+            let recovers = async || bed.run_command(recover).await.map_err(|error| format!("{error:#}"));
+            bed.wait_for("the pool takes a copy again", LATER, recovers).await?;
+            bed.has_rows("app", "1").await
+        },
+    )
+}
+
 const READ_ONLY: tokio_postgres::error::SqlState = tokio_postgres::error::SqlState::READ_ONLY_SQL_TRANSACTION;
