@@ -92,7 +92,9 @@ impl Catalog {
         }
         // In the reverse order of writing: whatever a listed object needs was there before it.
         let mut objects = Listing::new();
-        for folder in ["verified", "upgrade", "backups", "drafts", "packs", "alive", "wal", "tablespaces", "chain"] {
+        for folder in
+            ["verified", "upgrade", "backups", "drafts", "packs", "alive", "index", "wal", "tablespaces", "chain"]
+        {
             objects.append(&mut archive.list(folder)?);
         }
         let kept: BTreeSet<BackupId> = objects.keys().filter_map(|name| Manifest::parse_mark(name)).collect();

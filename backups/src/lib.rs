@@ -1,7 +1,7 @@
 //! Base backups and WAL in a repository. This crate reads and writes files; it never runs Postgres or talks to it.
 //!
 //! Every call blocks, so call it on a thread of its own. From the bottom: `store`, `seal` and `repository` keep objects; `wal` and
-//! `base_format` define them; `catalog` says what is there; `base`, `plan`, `restore`, `verify` and `retention` act on that.
+//! `base_format` define them; `catalog` says what is there; `base`, `find`, `plan`, `restore`, `verify` and `retention` act on that.
 //! `transfer` completes an interrupted copy of a member, without a repository.
 //! `docs/reference/backup-format.md` describes what is stored.
 
@@ -13,6 +13,7 @@ mod damage;
 mod delta;
 mod ending;
 mod error;
+mod find;
 mod format;
 mod keep;
 mod lineage;
@@ -44,6 +45,7 @@ pub use catalog::{Backup, Catalog};
 pub use delta::Origin;
 pub use ending::{Ending, checkpoint_end};
 pub use error::{Error, Result};
+pub use find::{NeededFiles, find_losses, needed_files};
 pub use keep::{keep, release};
 pub use lineage::plan_across;
 pub use merge_wal::merge;

@@ -9,7 +9,7 @@ use pgstead_types::ClusterId;
 use pgstead_types::backups::Target;
 
 /// A target is looked for before this many upgrades.
-const UPGRADES_MAX: usize = 8;
+pub(crate) const UPGRADES_MAX: usize = 8;
 
 impl Repository {
     /// The cluster of that id or name. A name passes on with an upgrade and its undo. Otherwise a shared name is never guessed.

@@ -8,6 +8,7 @@ use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
 use crate::retention::{Dated, backups_among, calc_unneeded, check_merged, has_new_marks, unreadable};
+use crate::wal::index::Indexed;
 use crate::wal::piece::{Piece, calc_runs};
 use crate::work::{Progress, each};
 use pgstead_types::backups::{BackupSchedule, Moment, RecoveryWindow, Restorable};
@@ -116,6 +117,10 @@ fn calc_named(catalog: &Catalog, ids: &BTreeSet<BackupId>) -> Result<BTreeSet<St
             && !kept.iter().copied().chain(&catalog.converted).any(|backup| needs(backup, piece))
     };
     names.extend(catalog.pieces().filter(is_spare).map(|piece| piece.name()));
+    let wal = calc_without(catalog, &names).runs;
+    let has_no_wal = |indexed: &Indexed| !wal.iter().any(|run| run.from < indexed.to && indexed.from < run.to);
+    let index = catalog.objects.keys().filter_map(|name| Indexed::parse(name));
+    names.extend(index.filter(has_no_wal).map(|indexed| indexed.name()));
     names.retain(|name| catalog.objects.contains_key(name));
     Ok(names)
 }

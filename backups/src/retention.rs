@@ -5,6 +5,7 @@ use crate::base_format::manifest::Manifest;
 use crate::catalog::{Catalog, Noted};
 use crate::error::{Error, Result};
 use crate::repository::{Archive, json};
+use crate::wal::index::Indexed;
 use crate::wal::piece::{Alive, Piece};
 use crate::work::{Progress, each};
 use pgstead_types::backups::{BackupSchedule, Moment, RecoveryWindow};
@@ -96,6 +97,7 @@ pub(crate) fn calc_unneeded(
         None => {
             ["backups/", "packs/", "drafts/", "upgrade/delta-", "chain/"].iter().any(|folder| name.starts_with(folder))
                 || Alive::parse(name).is_some()
+                || Indexed::parse(name).is_some_and(|indexed| Some(indexed.to) <= wal_begin)
         }
     };
     catalog.objects.keys().filter(|name| !needed.contains(*name)).filter(expires).cloned().collect()

@@ -1,6 +1,9 @@
-//! WAL in a repository: its records, the chain of timelines, the pieces that hold it, and the sender that writes them.
+//! WAL in a repository: its records, the chain of timelines, the pieces that hold it, their index, and the sender that writes them.
 
 pub mod chain;
+pub mod extract;
+pub mod index;
+pub mod layout;
 pub mod parameters;
 pub mod piece;
 pub mod records;

@@ -2,6 +2,7 @@
 //! where to go on.
 
 use super::chain::Chain;
+use super::index::Indexer;
 use super::piece::{Alive, PIECE_BYTES, Piece, calc_runs};
 use super::records::{End, Kind, Records};
 use super::tablespaces::mark_tablespaces;
@@ -26,6 +27,7 @@ pub struct Sender {
     sent: Lsn,
     skipped_at_first: Bytes,
     last_tablespace: Option<Lsn>,
+    indexer: Indexer,
 }
 
 impl Sender {
@@ -69,6 +71,7 @@ impl Sender {
             sent: sent.max(oldest),
             skipped_at_first: oldest.bytes_since(sent),
             last_tablespace: None,
+            indexer: Indexer::default(),
         })
     }
 
@@ -101,11 +104,14 @@ impl Sender {
             let upto = limit.min(Lsn(self.sent.0 + size));
             let bytes = self.read(upto, flushed)?;
             let mut records = Records::new(&bytes, self.sent, self.chain.segment_size);
-            let mut tablespace = None;
-            let watched = records.by_ref().inspect(|record| {
+            let (mut tablespace, mut extractor) = (None, self.indexer.begin_piece(self.sent));
+            let watched = std::iter::from_fn(|| {
+                let record = records.next()?;
                 if record.kind == Kind::CreateTablespace {
                     tablespace = Some(record.end);
                 }
+                extractor.on_record(&record, records.last_bytes());
+                Some(record)
             });
             let piece = Piece::of(timeline, self.sent, watched);
             if piece.to > piece.from {
@@ -116,6 +122,7 @@ impl Sender {
                 }
                 put_over_damaged(&self.archive, &piece.name(), bytes)?;
                 (self.sent, self.last_tablespace) = (piece.to, tablespace.or(self.last_tablespace));
+                self.indexer.on_piece_stored(&self.archive, timeline, extractor);
                 return Ok(Some(Bytes(0)));
             }
             let is_gone = (bytes.len() as u64) < upto.0 - self.sent.0;
@@ -178,6 +185,11 @@ impl Sender {
             }
         }
         Ok(bytes)
+    }
+
+    /// Stores the index of the last pieces. Without this call before the sender ends, a search reads those pieces themselves.
+    pub fn store_index(&mut self) {
+        self.indexer.store(&self.archive);
     }
 
     /// Stores that all WAL which was flushed at that time is sent.

@@ -121,9 +121,16 @@ async fn send_all(
     let read_at = WallTime::now().plus(Duration::from_millis(1)).into();
 
     let name = keeper.nodes.cluster(keeper.cluster)?.spec.name;
-    let mut open = match kept.filter(|open| open.cluster_name == name && begun.since(open.since) < REOPEN_EVERY) {
-        Some(open) => open,
-        None => {
+    let mut open = match kept {
+        Some(open) if open.cluster_name == name && begun.since(open.since) < REOPEN_EVERY => open,
+        outdated => {
+            if let Some(mut outdated) = outdated {
+                blocking(move || {
+                    outdated.sender.store_index();
+                    Ok(())
+                })
+                .await?;
+            }
             let open = open_without_gap(keeper, name, flushed, gap_since).await?;
             note_step(keeper, &open.sender, open.sender.skipped_at_first());
             open

@@ -131,7 +131,8 @@ pub struct LossFilter {
     pub table: Option<String>,
     pub since: Option<Moment>,
     pub until: Option<Moment>,
-    /// The least number of deleted or updated rows in one table. By default [`MANY_ROWS`], or half of a smaller table.
+    /// The least number of deleted or updated rows in one table with its partitions. By default [`MANY_ROWS`], or half of a smaller
+    /// table. A table without an estimate of its rows counts as small.
     pub rows_min: Option<u64>,
 }
 

@@ -1,0 +1,344 @@
+//! Replays the catalogs from a base backup on, and shows each commit with the names from just before it.
+//!
+//! Until the backup's end its pages are not consistent, so only the tuples move. There the names are read from the tuples. From then
+//! on, each change waits under its transaction until the commit.
+
+use super::names::{FIRST_USER_OID, Key, Names, Row};
+use super::stored::{CatalogFiles, Stored, mapped_catalog, read_map};
+use super::tuples::{Effect, FROZEN, File, NEVER};
+use crate::base_format::manifest::Manifest;
+use crate::error::{Error, Result};
+use crate::repository::Archive;
+use crate::wal::extract::{CATALOGS, Counted, Kept, PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE};
+use crate::wal::layout::{
+    Block, COMMIT, COMMIT_PREPARED, DATABASE, Outcome, Parts, RELATION_MAP, Relation, STANDBY, TRANSACTION, number_at,
+    precedes,
+};
+use crate::wal::records::POSTGRES_EPOCH_US;
+use pgstead_types::Lsn;
+use pgstead_types::backups::Moment;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The versions whose layouts are known.
+pub const MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
+/// Kinds of records of [`DATABASE`].
+const CREATE_BY_FILE_COPY: u8 = 0x00;
+const CREATE_BY_WAL_LOG: u8 = 0x10;
+
+/// A row that a transaction has added or removed.
+pub struct Version {
+    /// Greater for a later version of the same row.
+    order: u64,
+    pub is_added: bool,
+    pub key: Key,
+    pub row: Row,
+}
+
+#[derive(Default)]
+struct Pending {
+    versions: Vec<Version>,
+    counts: Vec<Counted>,
+}
+
+pub struct Commit {
+    pub xid: u32,
+    pub at: Moment,
+    /// Of its record.
+    pub begin: Lsn,
+    /// Rows of catalogs, before and after.
+    pub changed: BTreeMap<Key, (Option<Row>, Option<Row>)>,
+    /// The steps between the two.
+    pub versions: Vec<Version>,
+    pub counts: Vec<Counted>,
+    pub dropped: Vec<Relation>,
+}
+
+pub type OnCommit<'a> = &'a mut dyn FnMut(&Names, &Commit);
+
+pub struct Replay<'a> {
+    stored: Stored<'a>,
+    major: u16,
+    catalogs: CatalogFiles,
+    /// The backup's end, until it is reached.
+    consistent_at: Option<Lsn>,
+    pending: BTreeMap<u32, Pending>,
+    /// The transactions in the WAL that have changed catalogs.
+    committed: BTreeSet<u32>,
+    position: Lsn,
+    pub names: Names,
+    /// The databases whose files were copied for a new one.
+    pub templates: BTreeSet<u32>,
+    /// The first record that could not be followed. Later names may be wrong.
+    pub unsure_from: Option<Lsn>,
+    /// Counts the changes of [`Self::moved_catalogs`].
+    pub moves: u64,
+}
+
+impl<'a> Replay<'a> {
+    pub fn from_backup(archive: &'a Archive, backup: &Manifest) -> Result<Self> {
+        let mut replay = Self::from_names(archive, backup, Names::default())?;
+        replay.stored = Stored::open(archive, backup)?;
+        replay.catalogs = replay.stored.read_catalogs(replay.major)?;
+        replay.consistent_at = Some(backup.end.lsn);
+        Ok(replay)
+    }
+
+    /// For WAL that begins with a checkpoint at which these names were true. The first change of each page has its image.
+    pub fn from_names(archive: &'a Archive, start: &Manifest, names: Names) -> Result<Self> {
+        let major = start.postgres_major;
+        if !MAJORS.contains(&major) {
+            let (least, most) = MAJORS.into_inner();
+            return Err(Error::Refused(format!(
+                "this build cannot search the WAL of Postgres {major}; expected {least} to {most}. Restore with --at"
+            )));
+        }
+        Ok(Self {
+            stored: Stored::empty(archive),
+            major,
+            catalogs: CatalogFiles::default(),
+            consistent_at: None,
+            pending: BTreeMap::new(),
+            committed: BTreeSet::new(),
+            position: start.start,
+            names,
+            templates: BTreeSet::new(),
+            unsure_from: None,
+            moves: 0,
+        })
+    }
+
+    /// The catalogs whose records an index does not have.
+    pub fn moved_catalogs(&self) -> BTreeSet<Relation> {
+        self.catalogs.files.keys().filter(|relation| relation.file >= FIRST_USER_OID).copied().collect()
+    }
+
+    /// The counts must come before the commit.
+    pub fn on_counts(&mut self, counts: &[Counted]) {
+        for group in counts.chunk_by(|one, next| one.xid == next.xid) {
+            self.pending.entry(group[0].xid).or_default().counts.extend(group);
+        }
+    }
+
+    pub fn on_record(&mut self, record: &Kept, on_commit: OnCommit<'_>) -> Result<()> {
+        if self.consistent_at.is_some_and(|end| end < record.end) {
+            self.ensure_consistent()?;
+        }
+        self.position = record.begin;
+        let mut blocks = Vec::new();
+        let followed = match Parts::split(&record.bytes, &mut |block| blocks.push(block)) {
+            Some(parts) if parts.manager == TRANSACTION => self.on_outcome(&parts, on_commit)?,
+            Some(parts) => self.redo(&parts, &blocks),
+            None => None,
+        };
+        if followed.is_none() {
+            self.unsure_from.get_or_insert(record.begin);
+        }
+        Ok(())
+    }
+
+    /// Call it only at the backup's end or later.
+    pub fn ensure_consistent(&mut self) -> Result<()> {
+        if self.consistent_at.take().is_none() {
+            return Ok(());
+        }
+        self.read_rows(0)?;
+        let databases: Vec<_> = self.names.all(0, PG_DATABASE).map(|(key, row)| (key.oid, row.is_invalid)).collect();
+        for (database, is_invalid) in databases {
+            if is_invalid {
+                self.names.doomed.insert(database, Lsn(0));
+            } else {
+                self.read_rows(database)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a database's names from its tuples. Returns the files in use.
+    fn read_rows(&mut self, database: u32) -> Result<Vec<Relation>> {
+        let catalogs: &[u32] =
+            if database == 0 { &[PG_DATABASE] } else { &[PG_CLASS, PG_NAMESPACE, PG_INHERITS, PG_INDEX] };
+        let mut used = Vec::new();
+        for &catalog in catalogs {
+            let file = match catalog {
+                PG_DATABASE | PG_CLASS => self.catalogs.mapped.get(&database).copied(),
+                _ => self.names.get(Key::new(database, PG_CLASS, catalog)).map(|row| row.file),
+            };
+            let relation = Relation { database, file: file.unwrap_or(catalog) };
+            used.push(relation);
+            let held = self.catalogs.files.get(&relation);
+            // `pg_inherits` is often empty, and then has no pages.
+            if held.is_none() && relation.file != PG_INHERITS {
+                self.unsure_from.get_or_insert(self.position);
+            }
+            for tuple in held.into_iter().flat_map(File::tuples).filter(|tuple| tuple.xmin != NEVER) {
+                let Some((key, row)) = Row::parse(database, catalog, self.major, &tuple.data) else { continue };
+                let mut is_done = |xid: u32| -> Result<bool> {
+                    Ok(xid != NEVER
+                        && (xid <= FROZEN || self.committed.contains(&xid) || self.stored.has_committed(xid)?))
+                };
+                let (is_added, is_removed) = (is_done(tuple.xmin)?, is_done(tuple.xmax)?);
+                if is_removed {
+                    continue;
+                }
+                if tuple.xmax != NEVER {
+                    let version = Version { order: u64::from(!is_added), is_added: false, key, row: row.clone() };
+                    self.pending.entry(tuple.xmax).or_default().versions.push(version);
+                }
+                if is_added {
+                    self.names.set(key, Some(row));
+                } else {
+                    let version = Version { order: if tuple.xmax == NEVER { 2 } else { 0 }, is_added: true, key, row };
+                    self.pending.entry(tuple.xmin).or_default().versions.push(version);
+                }
+            }
+        }
+        Ok(used)
+    }
+
+    fn watch(&mut self, relation: Relation, catalog: u32) {
+        self.catalogs.files.entry(relation).or_insert_with(|| {
+            self.moves += 1;
+            File::new(catalog)
+        });
+    }
+
+    fn redo(&mut self, record: &Parts<'_>, blocks: &[Block]) -> Option<()> {
+        match record.manager {
+            DATABASE => self.on_database(record),
+            RELATION_MAP => {
+                let database = number_at(record.main, 0)?;
+                let file = read_map(database, record.main.get(12..)?)?;
+                let is_known = file < FIRST_USER_OID || self.catalogs.files.contains_key(&Relation { database, file });
+                self.catalogs.mapped.insert(database, file);
+                self.watch(Relation { database, file }, mapped_catalog(database));
+                is_known.then_some(())
+            }
+            // No transaction before the oldest running one commits any more. After a crash it has no abort either.
+            STANDBY => {
+                let oldest = number_at(record.main, 16)?;
+                self.pending.retain(|xid, _| !precedes(*xid, oldest));
+                Some(())
+            }
+            _ => self.on_pages(record, blocks),
+        }
+    }
+
+    fn on_database(&mut self, record: &Parts<'_>) -> Option<()> {
+        let (database, catalogs) = (number_at(record.main, 0)?, &mut self.catalogs);
+        let copy = |relation: &Relation| Relation { database, ..*relation };
+        let copies: Vec<_> = match record.kind() {
+            CREATE_BY_FILE_COPY => {
+                let template = number_at(record.main, 8)?;
+                self.templates.insert(template);
+                catalogs.mapped.extend(catalogs.mapped.get(&template).map(|file| (database, *file)));
+                let files = catalogs.files.iter().filter(|(relation, _)| relation.database == template);
+                files.map(|(relation, file)| (copy(relation), file.clone())).collect()
+            }
+            // The record does not name the template, whose numbers the new files get. Its pages follow as images.
+            CREATE_BY_WAL_LOG => {
+                let files = catalogs.files.iter().filter(|(relation, _)| relation.database != 0);
+                files.map(|(relation, file)| (copy(relation), File::new(file.catalog))).collect()
+            }
+            _ => return Some(()),
+        };
+        catalogs.files.extend(copies);
+        self.moves += 1;
+        Some(())
+    }
+
+    fn on_pages(&mut self, record: &Parts<'_>, blocks: &[Block]) -> Option<()> {
+        let relation = blocks.first()?.relation;
+        if CATALOGS.contains(&relation.file) {
+            self.catalogs.files.entry(relation).or_insert_with(|| File::new(relation.file));
+        }
+        // A commit may have dropped the file since the record was extracted.
+        let Some(file) = self.catalogs.files.get_mut(&relation) else { return Some(()) };
+        let (catalog, major) = (file.catalog, self.major);
+        let Effect { removed, added, overwritten } = file.redo(record, blocks)?;
+        let parse = |data: &[u8]| Row::parse(relation.database, catalog, major, data);
+        let is_delete = added.is_none();
+        for (data, is_added) in [(removed, false), (added, true)] {
+            let Some(data) = data else { continue };
+            let (key, row) = parse(&data)?;
+            if let Some((moved, catalog)) = row.catalog_file(key).filter(|_| is_added) {
+                self.watch(moved, catalog);
+            }
+            if self.consistent_at.is_some() {
+                continue;
+            }
+            if !is_added {
+                self.names.learn_schema(key, &row);
+            }
+            // Before version 15.4, a drop did not mark the database as invalid first.
+            if is_delete && catalog == PG_DATABASE {
+                self.names.doomed.entry(key.oid).or_insert(self.position);
+            }
+            let version = Version { order: self.position.0, is_added, key, row };
+            self.pending.entry(record.xid).or_default().versions.push(version);
+        }
+        if let Some(data) = overwritten.filter(|_| self.consistent_at.is_none()) {
+            let (key, row) = parse(&data)?;
+            if row.is_invalid {
+                self.names.doomed.entry(key.oid).or_insert(self.position);
+            }
+            // An uncommitted `TRUNCATE` has another file, and says nothing about the rows that it destroys.
+            if let Some(known) = self.names.get(key).filter(|known| known.file == row.file).cloned() {
+                self.names.set(key, Some(Row { estimated_rows: row.estimated_rows, ..known }));
+            }
+        }
+        Some(())
+    }
+
+    fn on_outcome(&mut self, record: &Parts<'_>, on_commit: OnCommit<'_>) -> Result<Option<()>> {
+        let Some(outcome) = Outcome::read(record) else { return Ok(None) };
+        let dropped: Vec<Relation> = outcome.dropped().collect();
+        for relation in &dropped {
+            self.catalogs.files.remove(relation);
+        }
+        let xid = match record.kind() {
+            COMMIT => Some(record.xid),
+            COMMIT_PREPARED => outcome.prepared_xid(self.major),
+            _ => return Ok(Some(())),
+        };
+        let Some(xid) = xid else { return Ok(None) };
+        let (mut versions, mut counts) = (Vec::new(), Vec::new());
+        for xid in std::iter::once(xid).chain(outcome.subtransactions()) {
+            self.committed.extend(outcome.changes_catalogs().then_some(xid));
+            if let Some(mut pending) = self.pending.remove(&xid) {
+                versions.append(&mut pending.versions);
+                counts.append(&mut pending.counts);
+            }
+        }
+        if self.consistent_at.is_some() {
+            return Ok(Some(()));
+        }
+        versions.sort_by_key(|version| (version.key, version.order, version.is_added));
+        let changed = versions.chunk_by(|one, next| one.key == next.key).map(|steps| self.calc_change(steps)).collect();
+        let at = Moment(outcome.stamp.saturating_add(POSTGRES_EPOCH_US));
+        let commit = Commit { xid, at, begin: self.position, changed, versions, counts, dropped };
+        on_commit(&self.names, &commit);
+        for (key, (old, new)) in commit.changed {
+            let exists = (old.is_some(), new.is_some());
+            self.names.set(key, new);
+            if key.catalog == PG_DATABASE && exists != (true, true) {
+                self.names.remove_database(key.oid);
+                self.names.doomed.remove(&key.oid);
+                let used = if exists.1 { self.read_rows(key.oid)? } else { Vec::new() };
+                self.catalogs.files.retain(|relation, _| relation.database != key.oid || used.contains(relation));
+            }
+        }
+        Ok(Some(()))
+    }
+
+    /// A row before and after all its steps. The order of steps from before the backup is only partly known, so they are counted.
+    fn calc_change(&self, steps: &[Version]) -> (Key, (Option<Row>, Option<Row>)) {
+        let (key, added) = (steps[0].key, steps.iter().filter(|step| step.is_added).count());
+        let removed = steps.len() - added;
+        // After an upgrade, the names lack the rows that got new OIDs.
+        let unknown = steps.first().filter(|step| !step.is_added && step.order > 2).map(|step| &step.row);
+        let old = self.names.get(key).or(unknown);
+        let remains = usize::from(old.is_some()) + added > removed;
+        let new = steps.iter().rfind(|step| step.is_added).map(|step| &step.row).filter(|_| remains);
+        (key, (old.cloned(), new.cloned()))
+    }
+}

@@ -1,0 +1,133 @@
+//! Searches all restorable WAL of a cluster for losses, newest first: each run from its oldest backup, then the cluster before an upgrade.
+
+use super::judge::Judge;
+use super::names::Names;
+use super::replay::Replay;
+use super::walk::Walk;
+use crate::base_format::manifest::Manifest;
+use crate::catalog::Catalog;
+use crate::damage::{DETOURS_MAX, Damage};
+use crate::error::{Error, Result, if_intact};
+use crate::lineage::UPGRADES_MAX;
+use crate::repository::Archive;
+use crate::work::Progress;
+use pgstead_types::Lsn;
+use pgstead_types::backups::{LossFilter, Losses, Restorable};
+
+/// Lists at most `limit` losses. A restore can stop before each of them.
+pub fn find_losses(
+    archive: &Archive,
+    catalog: &Catalog,
+    filter: &LossFilter,
+    limit: usize,
+    progress: &Progress,
+) -> Result<Losses> {
+    if catalog.starts().next().is_none() {
+        return Err(Error::Refused(
+            "the repository has no complete backup of this cluster; `pgstead backup create` takes one".into(),
+        ));
+    }
+    let mut search = Search { filter, limit, progress, judge: Judge::new(filter), found: Losses::default() };
+    search.in_cluster(archive, catalog, None)?;
+    let mut origin = catalog.origin.clone();
+    for _ in 0..UPGRADES_MAX {
+        let Some(upgrade) = origin.filter(|origin| !search.is_full() && filter.since <= Some(origin.at)) else { break };
+        let before = archive.repository.archive(upgrade.cluster);
+        let old = Catalog::read(&before)?;
+        // After an undo, the old cluster has later WAL, which is no part of this cluster's past.
+        search.in_cluster(&before, &old, Some(upgrade.seal.lsn))?;
+        origin = old.origin;
+    }
+    let mut found = search.found;
+    found.is_cut = search.judge.is_cut || found.losses.len() > limit;
+    found.losses.truncate(limit);
+    found.searched.reverse();
+    Ok(found)
+}
+
+struct Search<'a> {
+    filter: &'a LossFilter,
+    limit: usize,
+    progress: &'a Progress,
+    judge: Judge<'a>,
+    found: Losses,
+}
+
+impl Search<'_> {
+    fn is_full(&self) -> bool {
+        self.found.losses.len() > self.limit
+    }
+
+    /// An object that turns out to be unusable counts as a gap, as it would after a verification.
+    fn in_cluster(&mut self, archive: &Archive, catalog: &Catalog, seal: Option<Lsn>) -> Result<()> {
+        let (mut before, mut rest, mut detours) = (self.found.clone(), None::<Catalog>, 0);
+        loop {
+            let catalog = rest.as_ref().unwrap_or(catalog);
+            let Err(error) = self.in_runs(archive, catalog, seal) else { return Ok(()) };
+            let Some(damage) = Damage::find(catalog, &error).filter(|_| detours < DETOURS_MAX) else {
+                return Err(error);
+            };
+            before.warnings.push(format!("{}; `pgstead backup verify` shows what can still be restored", damage.why));
+            (self.found, self.judge) = (before.clone(), Judge::new(self.filter));
+            (rest, detours) = (Some(damage.rest), detours + 1);
+        }
+    }
+
+    fn in_runs(&mut self, archive: &Archive, catalog: &Catalog, seal: Option<Lsn>) -> Result<()> {
+        if seal.is_none() && catalog.current_start().is_none() {
+            let why = "the newest WAL was not searched, because no backup leads to it without a gap";
+            self.found.warnings.push(why.to_string());
+        }
+        let LossFilter { since, until, .. } = *self.filter;
+        for run in catalog.replayable_runs().iter().rev() {
+            let mut stop = seal.map_or(run.to, |seal| seal.min(run.to));
+            let starts: Vec<_> = catalog.good_in(run).filter(|start| catalog.wal_for(start, stop).is_some()).collect();
+            let Some(times) = catalog.times_of(run).filter(|_| !starts.is_empty() && !self.is_full()) else { continue };
+            let from = since.map_or(times.from, |since| since.max(times.from));
+            let searched = Restorable { from, until: until.map_or(times.until, |until| until.min(times.until)) };
+            if searched.from > searched.until {
+                continue;
+            }
+            self.found.searched.push(searched);
+            let starts = &starts[starts.iter().rposition(|start| Some(start.finished) < since).unwrap_or(0)..];
+            // The names from before an upgrade serve only until the first backup after it.
+            let passes = if catalog.upgrade_after(starts[0].id).is_some() { 2 } else { 1 };
+            for start in starts.iter().take(passes).rev() {
+                let mut replay = self.begin(archive, catalog, start)?;
+                let walk = Walk { archive, catalog, wal: &run.between(start.start, stop), progress: self.progress };
+                walk.run(&mut replay, &mut |names, commit| self.judge.on_commit(names, commit))?;
+                let room = self.limit.saturating_add(1).saturating_sub(self.found.losses.len());
+                self.found.losses.extend(self.judge.take_losses(archive.cluster, &catalog.chain, start.end.lsn, room));
+                self.found.warnings.extend(replay.unsure_from.map(|lsn| {
+                    format!("the catalogs could not be followed at {lsn}; search again with a later --since")
+                }));
+                stop = start.end.lsn;
+            }
+        }
+        Ok(())
+    }
+
+    fn begin<'a>(&mut self, archive: &'a Archive, catalog: &Catalog, start: &Manifest) -> Result<Replay<'a>> {
+        let Some(origin) = catalog.upgrade_after(start.id) else { return Replay::from_backup(archive, start) };
+        let before = archive.repository.archive(origin.cluster);
+        let names = if_intact(self.read_names(&before, start, origin.seal.lsn))?.flatten().unwrap_or_else(|| {
+            let why = "the names from before the upgrade cannot be read, so losses soon after it may be missing";
+            self.found.warnings.push(why.to_string());
+            Names::default()
+        });
+        Replay::from_names(archive, start, names.upgraded())
+    }
+
+    /// The names at the old cluster's seal. `start` has the id of a backup that leads there.
+    fn read_names(&self, archive: &Archive, start: &Manifest, seal: Lsn) -> Result<Option<Names>> {
+        let catalog = Catalog::read(archive)?;
+        let backup = catalog.good().find(|backup| backup.id == start.id);
+        let Some((backup, run)) = backup.and_then(|backup| Some((backup, catalog.run_of(backup)?))) else {
+            return Ok(None);
+        };
+        let mut replay = Replay::from_backup(archive, backup)?;
+        let walk = Walk { archive, catalog: &catalog, wal: &run.between(backup.start, seal), progress: self.progress };
+        walk.run(&mut replay, &mut |_, _| {})?;
+        Ok(Some(replay.names))
+    }
+}
