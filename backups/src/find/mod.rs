@@ -15,3 +15,6 @@ mod walk;
 
 pub use needed::{NeededFiles, needed_files};
 pub use search::find_losses;
+
+#[cfg(test)]
+mod tests;

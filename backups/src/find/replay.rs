@@ -4,12 +4,13 @@
 //! on, each change waits under its transaction until the commit.
 
 use super::names::{FIRST_USER_OID, Key, Names, Row};
-use super::stored::{CatalogFiles, Stored, mapped_catalog, read_map};
+use super::stored::{CatalogFiles, Stored};
 use super::tuples::{Effect, FROZEN, File, NEVER};
 use crate::base_format::manifest::Manifest;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
 use crate::wal::extract::{CATALOGS, Counted, Kept, PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE};
+use crate::wal::file_map::{mapped_catalog, read_map};
 use crate::wal::layout::{
     Block, COMMIT, COMMIT_PREPARED, DATABASE, Outcome, Parts, RELATION_MAP, Relation, STANDBY, TRANSACTION, number_at,
     precedes,

@@ -89,6 +89,12 @@ impl Search<'_> {
                 continue;
             }
             self.found.searched.push(searched);
+            // A search by name reads on, because the object may get that name later.
+            let is_named =
+                self.filter.database.is_some() || self.filter.schema.is_some() || self.filter.table.is_some();
+            let beyond = starts.iter().position(|start| !is_named && until.is_some_and(|until| until < start.begun));
+            stop = beyond.map_or(stop, |place| starts[place].end.lsn);
+            let starts = &starts[..beyond.unwrap_or(starts.len()).max(1)];
             let starts = &starts[starts.iter().rposition(|start| Some(start.finished) < since).unwrap_or(0)..];
             // The names from before an upgrade serve only until the first backup after it.
             let passes = if catalog.upgrade_after(starts[0].id).is_some() { 2 } else { 1 };

@@ -7,28 +7,16 @@ use crate::base_format::manifest::{EXTENT, Index, Manifest, Slice, page_runs};
 use crate::base_format::pages::PAGE;
 use crate::error::Result;
 use crate::repository::Archive;
-use crate::wal::extract::{CATALOGS, PG_CLASS, PG_DATABASE};
-use crate::wal::layout::{Fields, Relation, number_at};
+use crate::wal::extract::{CATALOGS, PG_CLASS};
+use crate::wal::file_map::{MAP_FILE, mapped_catalog, read_map};
+use crate::wal::layout::Relation;
 use crate::work::each;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-const MAP_MAGIC: u32 = 0x0059_2717;
 /// A file of `pg_xact` has 32 pages, with two bits for each transaction.
 const XIDS_PER_FILE: u32 = 32 * 4 * PAGE as u32;
 const COMMITTED: u8 = 1;
-
-/// The catalog whose file is in `pg_filenode.map`.
-pub fn mapped_catalog(database: u32) -> u32 {
-    if database == 0 { PG_DATABASE } else { PG_CLASS }
-}
-
-/// The file of [`mapped_catalog`], from the contents of `pg_filenode.map` (Postgres' `relmapper.c`).
-pub fn read_map(database: u32, map: &[u8]) -> Option<u32> {
-    let mut fields = Fields(map);
-    fields.number().filter(|magic| *magic == MAP_MAGIC)?;
-    number_at(fields.list(8)?.chunks(8).find(|pair| number_at(pair, 0) == Some(mapped_catalog(database)))?, 4)
-}
 
 /// The files that hold catalogs.
 #[derive(Default)]
@@ -69,7 +57,7 @@ impl<'a> Stored<'a> {
     }
 
     pub fn read_catalogs(&self, major: u16) -> Result<CatalogFiles> {
-        let database = |slice: &Slice| logged_relation(&format!("{}0", slice.path.strip_suffix("pg_filenode.map")?));
+        let database = |slice: &Slice| logged_relation(&format!("{}0", slice.path.strip_suffix(MAP_FILE)?));
         let maps: Vec<_> =
             self.index.slices.iter().filter_map(|slice| Some((database(slice)?.database, slice))).collect();
         let mut found = CatalogFiles::default();

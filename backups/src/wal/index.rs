@@ -1,7 +1,7 @@
 //! The index of the WAL: the extracts of many pieces in one object. It only makes a search quicker, so any part of it may be missing.
 
 use super::extract::{Extract, Extractor};
-use super::layout::Fields;
+use super::layout::{Fields, Relation};
 use super::piece::numbers;
 use crate::error::{Result, if_intact};
 use crate::repository::Archive;
@@ -45,6 +45,8 @@ impl Indexed {
 /// Collects the extracts of the pieces that a sender has stored.
 #[derive(Default)]
 pub struct Indexer {
+    /// Autovacuum changes `pg_class` all the time. A search would read each such piece, if the index lacked those records.
+    moved: BTreeSet<Relation>,
     horizon: Option<u32>,
     range: Option<Indexed>,
     pieces: usize,
@@ -52,8 +54,12 @@ pub struct Indexer {
 }
 
 impl Indexer {
+    pub fn new(moved: BTreeSet<Relation>) -> Self {
+        Self { moved, ..Self::default() }
+    }
+
     pub fn begin_piece(&self, from: Lsn) -> Extractor {
-        Extractor::new(from, self.horizon, BTreeSet::new())
+        Extractor::new(from, self.horizon, self.moved.clone())
     }
 
     pub fn on_piece_stored(&mut self, archive: &Archive, timeline: Timeline, extractor: Extractor) {

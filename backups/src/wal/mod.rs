@@ -2,6 +2,7 @@
 
 pub mod chain;
 pub mod extract;
+pub mod file_map;
 pub mod index;
 pub mod layout;
 pub mod parameters;

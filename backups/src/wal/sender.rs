@@ -2,6 +2,7 @@
 //! where to go on.
 
 use super::chain::Chain;
+use super::file_map::find_moved;
 use super::index::Indexer;
 use super::piece::{Alive, PIECE_BYTES, Piece, calc_runs};
 use super::records::{End, Kind, Records};
@@ -63,6 +64,7 @@ impl Sender {
             Some(last) => last.to,
             None => Lsn(0),
         };
+        let indexer = Indexer::new(find_moved(&*files, pg_wal.parent().unwrap_or(pg_wal)));
         Ok(Self {
             archive,
             files,
@@ -71,7 +73,7 @@ impl Sender {
             sent: sent.max(oldest),
             skipped_at_first: oldest.bytes_since(sent),
             last_tablespace: None,
-            indexer: Indexer::default(),
+            indexer,
         })
     }
 

@@ -6,6 +6,7 @@ mod crashes;
 mod deleted_cluster;
 mod disaster_recovery;
 mod finding_losses;
+mod loss_names;
 mod lost_pages;
 mod other_clouds;
 mod own_archive;
