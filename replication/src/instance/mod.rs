@@ -2,8 +2,8 @@
 //! the step that the next probe calls for, gives the same result. Code that needs no running instance is a plain function.
 //!
 //! Each module uses only the modules before it in this list: `instance_config`, `error`, `disk`, `connection`, `handle`, `wal`,
-//! `data_directory`, `config`, `slots`, `clients`, `archive`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `observe`,
-//! `error_on_wire`.
+//! `data_directory`, `config`, `slots`, `clients`, `archive`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `table_recovery`,
+//! `observe`, `error_on_wire`.
 
 mod archive;
 mod clients;
@@ -21,6 +21,7 @@ mod lifecycle;
 mod observe;
 mod restore;
 mod slots;
+mod table_recovery;
 mod upgrade;
 mod wal;
 
@@ -65,6 +66,9 @@ pub use observe::query_text::password_start;
 pub use observe::statistics::{OldSession, Statistics};
 pub use restore::prepared_transactions::PreparedTransaction;
 pub use restore::replay::Replayed;
+pub use table_recovery::load::{LoadOrder, Loaded};
+pub use table_recovery::outcome::settle_load;
+pub(crate) use table_recovery::outcome::staging_database;
 pub use upgrade::outcome::{Obstacle, UpgradeError};
 pub use upgrade::prepare::{ChangedCollations, UpgradeSurvey};
 pub use upgrade::slots::CarriedSlot;

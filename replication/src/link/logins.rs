@@ -51,28 +51,36 @@ impl Login {
 }
 
 pub(super) fn keyed_hash(link: &Link, text: &str) -> String {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, link.secret.expose().as_bytes());
+    hash_with(&link.secret, text)
+}
+
+pub(super) fn hash_with(secret: &Secret, text: &str) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.expose().as_bytes());
     hmac::sign(&key, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Creates the link's roles on a leader, and writes the certificates that its subscription needs.
 pub async fn admit(config: &InstanceConfig, link: &Link) -> Result<()> {
-    let (name, doing) = (link.sql_name(), "create the link's roles");
+    let name = link.sql_name();
     if let Some(server) = link.server().filter(|server| server.pem_files().iter().any(|(_, pem)| pem.is_some())) {
         // The subscription is the same on all members, so it names its files relative to the data directory.
         let directory = config.data_dir.join(&name);
         let files = ServerAddress { password: None, ..server.clone() };
         write_conninfo(&files, &directory, config.owner()).map_err(InstanceError::file("write", &directory))?;
     }
-    let sql = LocalSql::connect(config).await?;
+    create_roles(config, &name, &link.secret, &Login::ALL).await
+}
+
+pub(super) async fn create_roles(config: &InstanceConfig, name: &str, secret: &Secret, logins: &[Login]) -> Result<()> {
+    let (sql, doing) = (LocalSql::connect(config).await?, "create the link's roles");
     let found = sql.values(doing, "SELECT rolname FROM pg_roles WHERE rolname ~ '^pgstead_link'").await?;
     let is_missing = |role: &str| !found.iter().flatten().any(|found| found == role);
     let mut statements = Vec::from_iter(is_missing("pgstead_links").then(|| "CREATE ROLE pgstead_links".to_string()));
-    for login in Login::ALL.into_iter().filter(|login| is_missing(&login.role(&name))) {
-        let (role, options) = (login.role(&name), login.suffix_and_options().1);
+    for login in logins.iter().copied().filter(|login| is_missing(&login.role(name))) {
+        let (role, options) = (login.role(name), login.suffix_and_options().1);
         statements.push(format!("CREATE ROLE {role} LOGIN {options} IN ROLE pgstead_links"));
         if login != Login::Applier {
-            let verifier = postgres_protocol::password::scram_sha_256(keyed_hash(link, &role).as_bytes());
+            let verifier = postgres_protocol::password::scram_sha_256(hash_with(secret, &role).as_bytes());
             statements.push(format!("ALTER ROLE {role} PASSWORD '{verifier}'"));
         }
     }
@@ -94,10 +102,14 @@ pub async fn md5_roles(config: &InstanceConfig) -> Result<Vec<String>> {
 
 /// Drops the link's roles and files on a leader.
 pub async fn dismiss(config: &InstanceConfig, link: &Link) -> Result<()> {
-    let (name, doing) = (link.sql_name(), "drop the link's roles");
+    let name = link.sql_name();
     let directory = config.data_dir.join(&name);
     atomic_files::remove_directory(&directory).map_err(InstanceError::file("remove", &directory))?;
-    let sql = LocalSql::connect(config).await?;
+    drop_roles(config, &name).await
+}
+
+pub(super) async fn drop_roles(config: &InstanceConfig, name: &str) -> Result<()> {
+    let (sql, doing) = (LocalSql::connect(config).await?, "drop the link's roles");
     let list = format!("SELECT string_agg(rolname, ', ') FROM pg_roles WHERE rolname ~ '^{name}_[a-z]+$'");
     let Some(roles) = sql.value(doing, &list).await? else { return Ok(()) };
     let used = format!(
@@ -108,7 +120,7 @@ pub async fn dismiss(config: &InstanceConfig, link: &Link) -> Result<()> {
     let disown = format!(
         "SET synchronous_commit = on; SET session_replication_role = replica;
          REASSIGN OWNED BY {} TO CURRENT_USER; DROP OWNED BY {roles}",
-        Login::Admin.role(&name)
+        Login::Admin.role(name)
     );
     for database in sql.values(doing, &used).await?.into_iter().flatten() {
         let there = LocalSql::try_connect_to(config, &database).await.map_err(InstanceError::from)?;

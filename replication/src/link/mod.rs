@@ -1,6 +1,7 @@
 //! Sets up, checks, cuts over and removes a link, by SQL on both of its sides. Postgres' own workers move the rows.
 //! Nothing here needs a superuser on a server outside the deployment.
 
+mod carrier;
 mod catalogs;
 mod checks;
 mod confined;
@@ -32,6 +33,7 @@ mod unpublished;
 mod verify;
 mod watch;
 
+pub use carrier::Carrier;
 pub use error::LinkError;
 pub use logins::{Login, admit, dismiss, md5_roles};
 pub use schema::{DumpRequest, dump_schema};

@@ -163,6 +163,8 @@ methods! {
     Works restored_prepared() -> Done<Vec<PreparedTransaction>>;
     Works roll_back_restored(prepared: ref [PreparedTransaction]) -> Done;
     Works try_start_restored() -> Done;
+    Works load_objects(order: ref LoadOrder; progress) -> Done<Loaded>;
+    Asks commit_objects() -> Done;
     Asks prepared_before(time: val WallTime) -> Done<Vec<PreparedTransaction>>;
 
     // Replication slots.

@@ -33,5 +33,6 @@ mod software_used;
 mod statistics;
 mod streaming;
 mod symlinks;
+mod table_recovery;
 mod timeline_start;
 mod wal_volume;

@@ -145,6 +145,11 @@ impl Sql {
         Ok(Self { client, socket })
     }
 
+    /// For `COPY`. The caller must limit its own wait.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub fn is_closed(&self) -> bool {
         self.client.is_closed()
     }

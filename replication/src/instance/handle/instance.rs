@@ -45,6 +45,8 @@ pub struct Instance {
     pub(crate) copies: tokio::sync::Mutex<()>,
     /// The earliest time at which each copied logical slot may be advanced again.
     pub(crate) paces: Mutex<BTreeMap<String, background_work::Pace>>,
+    /// The session in which a table recovery awaits its commit. See [`Instance::load_objects`].
+    pub(crate) load: Mutex<Option<crate::remote::Remote>>,
 }
 
 impl Instance {
@@ -85,6 +87,7 @@ impl Instance {
             gateway_role_seen: AtomicBool::new(false),
             copies: tokio::sync::Mutex::new(()),
             paces: Mutex::default(),
+            load: Mutex::default(),
         };
         // Asking for the status connects to the guard, and also reads the end of its current lease.
         let _ = instance.guard_status().await;

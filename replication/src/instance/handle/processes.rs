@@ -65,16 +65,22 @@ pub(crate) async fn end_leftover_upgrade(config: &InstanceConfig) -> Result<(), 
     let staging = InstanceConfig { data_dir: config.staging_dir(), ..config.clone() };
     // The member's own Postgres may run until the data is marked as unfinished.
     for side in std::iter::once(&staging).chain(fs::exists(config.marker()).then_some(config)) {
-        kill_leftover_programs(side).await?;
-        let begun = Tick::now();
-        while let Some(left) = own(side, postgres_processes(side)?).first() {
-            left.id().signal(Signal::KILL).map_err(looking(&side.data_dir))?;
-            let waited = Tick::now().since(begun);
-            if waited > KILL_TIME_MAX {
-                return Err(InstanceError::DidNotStop { waited });
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        end_private_server(side).await?;
+    }
+    Ok(())
+}
+
+/// Kills a Postgres that runs without a guard, with its children.
+pub(crate) async fn end_private_server(config: &InstanceConfig) -> Result<(), InstanceError> {
+    kill_leftover_programs(config).await?;
+    let begun = Tick::now();
+    while let Some(left) = own(config, postgres_processes(config)?).first() {
+        left.id().signal(Signal::KILL).map_err(looking(&config.data_dir))?;
+        let waited = Tick::now().since(begun);
+        if waited > KILL_TIME_MAX {
+            return Err(InstanceError::DidNotStop { waited });
         }
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok(())
 }

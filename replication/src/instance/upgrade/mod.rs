@@ -13,7 +13,7 @@ mod online;
 pub mod outcome;
 mod pg_upgrade;
 pub mod prepare;
-mod private_server;
+pub mod private_server;
 mod seal;
 mod session;
 pub mod slots;

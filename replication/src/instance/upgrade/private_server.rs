@@ -1,5 +1,5 @@
-//! Runs Postgres for the upgrade alone: no client can reach it, and no background worker runs. A subscription's worker would change linked
-//! table files, and advance its publisher's slot.
+//! Runs Postgres for an upgrade or a table recovery alone: no client can reach it, and no background worker runs. A subscription's
+//! worker would change linked table files, and advance its publisher's slot.
 
 use super::outcome::{Obstacle, UpgradeError};
 use super::session::{STEP_TIME_MAX, Session};
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// It only names a socket in the member's run directory. No member listens on a privileged port.
-pub(super) const PORT: u16 = 1;
+pub(crate) const PORT: u16 = 1;
 
 /// The spec's settings that loading a schema may depend on, besides the limits and the settings of libraries.
 const FROM_SPEC: [&str; 3] = ["shared_preload_libraries", "dynamic_library_path", "extension_control_path"];
@@ -45,7 +45,7 @@ const FIXED: &[(&str, &str)] = &[
 
 /// Writes the configuration into the data directory, where `pg_upgrade` expects it. `old` is the old version's control file. Its limits
 /// and its `wal_level` reach the new control file in this way.
-pub(super) async fn configure(config: &InstanceConfig, old: &ControlData) -> Result<(), InstanceError> {
+pub(crate) async fn configure(config: &InstanceConfig, old: &ControlData) -> Result<(), InstanceError> {
     let mut conf = String::new();
     let mut set = |name: &str, value: &str| conf.push_str(&format!("{name} = {}\n", quoted(value)));
     set("max_replication_slots", "64");
@@ -95,7 +95,7 @@ impl Drop for QuitOnDrop {
     }
 }
 
-pub(super) struct PrivateServer {
+pub(crate) struct PrivateServer {
     config: InstanceConfig,
     superuser: String,
     postmaster: JoinHandle<Result<Output, RunError>>,
@@ -124,7 +124,7 @@ impl PrivateServer {
         })
     }
 
-    pub async fn session(&self, database: &str) -> Result<Session, InstanceError> {
+    pub(super) async fn session(&self, database: &str) -> Result<Session, InstanceError> {
         Ok(Session(Sql::log_in_without_deadline(&self.config, database, &self.superuser, &[]).await?))
     }
 
