@@ -13,7 +13,6 @@ use crate::instance::handle::processes::end_private_server;
 use crate::instance::upgrade::private_server::{self, PORT, PrivateServer};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::remote::{Remote, quote_identifier, quote_literal};
-use pgstead_types::Bytes;
 use pgstead_types::backups::{Objects, RecoveryReport, Wanted};
 use pgstead_types::server_address::ServerAddress;
 use serde::{Deserialize, Serialize};
@@ -28,8 +27,6 @@ pub struct LoadOrder {
     /// The running cluster, with a superuser that nothing else uses. Its other sessions are ended.
     pub into: ServerAddress,
     pub dry_run: bool,
-    /// The free space in the running cluster, if it is known.
-    pub room: Option<Bytes>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -111,12 +108,6 @@ async fn load(
     let find = format!("SELECT 1 FROM pg_database WHERE datname = {}", quote_literal(&database));
     if is_whole && !cluster.run(doing, &find).await?.is_empty() {
         report.obstacles.push(format!("database {database} exists; choose another name with --as"));
-    }
-    if let Some(room) = order.room.filter(|room| *room < report.size) {
-        report.obstacles.push(format!(
-            "the objects take {}, but the cluster has only {room} free; give it more space",
-            report.size
-        ));
     }
     if order.dry_run || !report.obstacles.is_empty() {
         return Ok(None);

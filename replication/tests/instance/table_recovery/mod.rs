@@ -81,7 +81,7 @@ impl Scene {
         let hosts = vec![HostPort { host: "127.0.0.1".into(), port: self.live.port() }];
         let cluster = ServerAddress { hosts, sslmode: SslMode::Require, ..Default::default() };
         let wanted = Wanted { database: "app".into(), objects, rename };
-        LoadOrder { wanted, into: self.carrier.at(&cluster), dry_run: false, room: None }
+        LoadOrder { wanted, into: self.carrier.at(&cluster), dry_run: false }
     }
 
     async fn load(&self, order: &LoadOrder) -> Loaded {
@@ -213,7 +213,6 @@ async fn an_obstacle_or_a_lost_commit_leaves_the_cluster_untouched() {
         scene.assert_refused(&scene.order(tables(&[table]), None), why).await;
     }
     let order = scene.order(tables(&["given"]), None);
-    scene.assert_refused(&LoadOrder { room: Some(Bytes(1)), ..order.clone() }, "more space").await;
     for order in [order, scene.order(Objects::Database, Some(Rename::As("app2".into())))] {
         scene.run("CREATE ROLE leaver").await;
         let loaded = scene.load(&order).await;
