@@ -12,7 +12,7 @@ use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::backups::RecoveryReport;
 use pgstead_types::record::{ClusterRecord, Record, Recovers, RecoveryStage, RecoveryStep};
 use pgstead_types::server_address::ServerAddress;
-use pgstead_types::{Bytes, Tick};
+use pgstead_types::{Bytes, Epoch, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 #[derive(Serialize, Deserialize)]
 pub struct Standing {
     pub stage: RecoveryStage,
-    /// The least space that a member's pool can spare, with the name of its node.
-    pub room: Option<(Bytes, String)>,
+    /// The least space that a member's pool can spare.
+    pub room: Option<Bytes>,
 }
 
 pub struct Carrying<'a> {
@@ -70,7 +70,11 @@ impl Carrying<'_> {
         let RecoveryStage::Committing { proof } = standing.stage.clone() else { return Ok(standing) };
         (self.say)("waiting for the leader to confirm the commit".into());
         let is_applied = loop {
-            match async { anyhow::Ok(settle_load(&self.log_in().await?, &proof).await?) }.await {
+            let settled = async {
+                let (into, epoch) = self.log_in().await?;
+                self.in_epoch(epoch, settle_load(&into, &proof)).await
+            };
+            match settled.await {
                 Ok(is_applied) => break is_applied,
                 Err(why) => {
                     tracing::warn!(cluster = %self.copy.spec.name, why = format!("{why:#}"), "the outcome of a table recovery is unknown")
@@ -88,34 +92,33 @@ impl Carrying<'_> {
     async fn attempt(&self) -> anyhow::Result<()> {
         let room = self.settle().await?.room;
         let (wanted, dry_run) = (self.asked.wanted.clone(), self.asked.dry_run);
-        let mut order = LoadOrder { wanted, into: self.log_in().await?, dry_run: true };
-        // The objects are written twice: as files, and as WAL. If the whole copy would fit, they need not be measured first.
-        let lack = |size: Bytes| room.as_ref().filter(|(free, _)| free.0 / 2 < size.0);
-        if dry_run || self.copy.restored.as_ref().is_some_and(|from| lack(from.room()).is_some()) {
-            (self.say)("reading the definitions".into());
-            let mut report = self.instance.load_objects(&order, &|_| {}).await?.report;
-            report.obstacles.extend(lack(report.size).map(|(free, node)| {
-                format!(
-                    "the load needs {} on {node}, and its pool can spare {free}; make room there",
-                    Bytes(2 * report.size.0)
-                )
-            }));
-            if dry_run || !report.obstacles.is_empty() {
-                self.end(report).await;
-                return Ok(());
-            }
-        }
-        order.dry_run = false;
-        (self.say)("loading into the running cluster".into());
+        let (into, epoch) = self.log_in().await?;
+        let order = LoadOrder { wanted, into, dry_run, room };
+        (self.say)("reading the definitions".into());
         let progress = |percent: u8| (self.say)(format!("loading into the running cluster: {percent} %"));
-        match self.instance.load_objects(&order, &progress).await? {
+        match self.in_epoch(epoch, self.instance.load_objects(&order, &progress)).await? {
             Loaded { report, proof: None } => self.end(report).await,
             Loaded { report, proof: Some(proof) } => {
                 self.tell(Some(RecoveryStep::Commit { proof, report: report.bounded() })).await?;
-                self.instance.commit_objects().await?;
+                self.in_epoch(epoch, self.instance.commit_objects()).await?;
             }
         }
         Ok(())
+    }
+
+    /// Ends the work when the cluster leaves the epoch, because it may wait for a dead leader.
+    async fn in_epoch<T>(
+        &self,
+        epoch: Epoch,
+        work: impl Future<Output = Result<T, InstanceError>>,
+    ) -> anyhow::Result<T> {
+        let (id, mut records) = (self.asked.into, self.nodes.consensus.watch_record());
+        tokio::select! {
+            done = work => Ok(done?),
+            _ = records.wait_until(|record| record.clusters.get(&id).is_none_or(|held| held.epoch != epoch)) => {
+                Err(anyhow::anyhow!("the cluster's leader has changed"))
+            }
+        }
     }
 
     /// Ends a recovery that has committed nothing, and never returns.
@@ -138,17 +141,18 @@ impl Carrying<'_> {
         Recovery { cluster: self.asked.into, operation: self.asked.operation }
     }
 
-    /// Waits for a confirmed leader, and returns the address with which the load reaches it.
-    async fn log_in(&self) -> anyhow::Result<ServerAddress> {
+    /// Waits for a confirmed leader, and returns the address with which the load reaches it, and its epoch.
+    async fn log_in(&self) -> anyhow::Result<(ServerAddress, Epoch)> {
         let id = self.asked.into;
         let is_led = |record: &Record| record.clusters.get(&id).is_some_and(ClusterRecord::is_confirmed);
         if !is_led(&self.nodes.consensus.record()) {
             (self.say)("waiting for the cluster to have a leader".into());
             self.nodes.consensus.watch_record().wait_until(|record| is_led(record)).await?;
         }
+        let cluster = self.nodes.cluster(id)?;
         self.recovery().ensure(self.nodes, Login::Created).await?;
-        let members = self.nodes.consensus.record().address_of_members(&self.nodes.cluster(id)?);
-        Ok(carrier::of_copy(self.copy, self.asked.operation).at(&members))
+        let members = self.nodes.consensus.record().address_of_members(&cluster);
+        Ok((carrier::of_copy(self.copy, self.asked.operation).at(&members), cluster.epoch))
     }
 
     /// Repeats the request until a controller has taken or refused it. Every step may be repeated.

@@ -91,8 +91,7 @@ impl NodeBackend {
             let storage = view.observed.nodes.get(&member.node)?.report.storage.as_ref()?;
             let pool = storage.pool_for(into.spec.storage_class.as_deref())?;
             // As in a restore, a reserve stays for the other clusters in the pool.
-            let spare = pool.free.0 - (pool.free.0 / 2).min(pool.total.0 / 10);
-            Some((Bytes(spare), record.nodes.get(&member.node)?.name.clone()))
+            Some(Bytes(pool.free.0 - (pool.free.0 / 2).min(pool.total.0 / 10)))
         });
         let room = rooms.min();
         Ok(Standing { stage: into.planned.recovery.ok_or_else(ended)?.stage, room })
