@@ -39,7 +39,9 @@ pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE task (statement text);
       END IF;
       TRUNCATE pg_temp.task;
       INSERT INTO pg_temp.task VALUES (todo);
+      SET session_replication_role = origin; -- The owner's functions must not escape triggers and foreign keys.
       IF (SELECT relowner FROM pg_class WHERE oid = gate::regclass) = who THEN EXECUTE 'ANALYZE ' || gate; END IF;
+      SET session_replication_role = replica;
       IF EXISTS (SELECT FROM pg_temp.task) THEN RAISE 'the statement did not run as role %', owner; END IF;
       IF lent IS NOT NULL THEN
         EXECUTE format('REVOKE %s ON SCHEMA %I FROM %I', lent, schema, owner);

@@ -11,9 +11,9 @@ use pgstead_types::backups::{Objects, Rename, TableName, Wanted};
 /// The transaction that renames creates this role. Its comment has the tables' OIDs, for an attempt that follows an interrupted one.
 const RENAMED: &str = "pgstead_renamed";
 
-/// A database is often closed before it is dropped, and `DROP DATABASE` begins by marking it invalid.
-const OPEN_DATABASES: &str = "UPDATE pg_database SET datallowconn = true, datconnlimit = -1
-    WHERE datname <> 'template0' AND (NOT datallowconn OR datconnlimit = -2)";
+/// A database is often closed before it is dropped.
+const OPEN_DATABASES: &str =
+    "UPDATE pg_database SET datallowconn = true WHERE datname <> 'template0' AND NOT datallowconn";
 
 /// A renamed child must not add its rows to a parent in the running cluster.
 const DISINHERIT: &str = "SELECT format('ALTER TABLE %s NO INHERIT %s', inhrelid::regclass, inhparent::regclass)
@@ -70,9 +70,13 @@ pub(super) async fn prepare(config: &InstanceConfig, wanted: &Wanted, extensions
     let renamed = shared.run(doing, &note).await?.pop();
     let database = new_name(wanted).filter(|_| is_whole).unwrap_or(&wanted.database).to_string();
     if renamed.is_none() {
-        let find = format!("SELECT 1 FROM pg_database WHERE datname = {}", quote_literal(&wanted.database));
-        if shared.run(doing, &find).await?.is_empty() {
-            return Err(missing("database", &wanted.database));
+        let name = &wanted.database;
+        let find = format!("SELECT datconnlimit FROM pg_database WHERE datname = {}", quote_literal(name));
+        // `DROP DATABASE` sets this mark, and then discards dirty pages. The files may lack committed rows.
+        if shared.run(doing, &find).await?.pop().ok_or_else(|| missing("database", name))? == "-2" {
+            return Err(obstacle(format!(
+                "database {name} was being dropped at that moment; use --before-drop, or an earlier moment"
+            )));
         }
         if database != wanted.database {
             let (old, new) = (quote_identifier(&wanted.database), quote_identifier(&database));

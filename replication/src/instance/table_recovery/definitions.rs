@@ -158,15 +158,31 @@ impl Builder<'_> {
             done += relation.bytes;
         }
         progress(ROWS_PERCENT as u8);
-        self.create_phases(Phase::AfterRows, Phase::Attach).await?;
-        for view in &plan.relations {
-            if view.kind == 'm' && view.is_populated {
-                // Postgres itself runs the query as the owner.
-                let refresh = format!("REFRESH MATERIALIZED VIEW {};", view.name);
-                self.run_or_leave_out("rows of materialized view", &view.name, &refresh).await?;
-            }
+        self.create_phases(Phase::AfterRows, Phase::GrantsOnTables).await?;
+        // The last phases lock tables in use, so a refresh comes before them. But it must not see rows that a policy hides.
+        if plan.taken.iter().any(|at| plan.entries[*at].kind == "ROW SECURITY") {
+            self.create_phases(Phase::FromForeignKeys, Phase::Attach).await?;
+            self.refresh_views().await?;
+        } else {
+            self.refresh_views().await?;
+            self.create_phases(Phase::FromForeignKeys, Phase::Attach).await?;
         }
         cluster.run("finish the load", "DISCARD TEMP").await.map(drop)
+    }
+
+    async fn refresh_views(&mut self) -> Result {
+        let plan = self.plan;
+        for view in &plan.relations {
+            if view.kind == 'm' && view.is_populated {
+                let refresh = format!("REFRESH MATERIALIZED VIEW {};", view.name);
+                if let Some(why) = self.attempt("refresh it", &as_owner(&view.owner, &view.schema, 0, &refresh)).await?
+                {
+                    let (kind, name) = ("rows of materialized view".into(), format!("{} ({why})", view.name));
+                    self.report.left_out.push(LeftOut { kind, name, sql: refresh });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Call it when the database has its name.

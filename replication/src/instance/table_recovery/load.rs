@@ -20,6 +20,10 @@ use std::sync::PoisonError;
 
 /// The loaded transaction holds locks, so it ends if its commit does not come.
 const AWAIT_COMMIT: &str = "SET idle_in_transaction_session_timeout = '60s'";
+/// A database may have user mappings, whose definitions have passwords.
+const UNLOGGED: &str =
+    "SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic;
+    SET pg_stat_statements.track_utility = off; SET pgaudit.log = none";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LoadOrder {
@@ -153,7 +157,7 @@ async fn fill_database(
     let gone = || InstanceError::Source { why: format!("database {staging} is gone") };
     let inside = enter(into, staging).await?.ok_or_else(gone)?;
     let (cluster, doing) = (Session::Cluster(inside.client()), "load the database");
-    cluster.run(doing, "BEGIN; DROP SCHEMA IF EXISTS public").await?;
+    cluster.run(doing, &format!("BEGIN; {UNLOGGED}; DROP SCHEMA IF EXISTS public")).await?;
     Builder { plan, cluster, report }.create_all(copy, progress).await?;
     cluster.run(doing, "COMMIT").await.map(drop)
 }

@@ -3,10 +3,11 @@
 use super::choice::{Choice, Roots, choose};
 use super::dump::Entry;
 use super::rows::{self, Relation};
-use super::session::{Result, Session};
+use super::session::{Result, Session, oid_array};
 use crate::remote::{quote_identifier, quote_literal};
 use pgstead_types::Bytes;
 use pgstead_types::backups::{LeftOut, RecoveryReport, Returned};
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 const PG_CLASS: u32 = 1259;
@@ -28,6 +29,57 @@ const LOOK_UP: &str = "DO $$ DECLARE a record; answer text := ''; BEGIN
       PERFORM set_config('pgstead.asked', answer, true);
     END $$; SELECT current_setting('pgstead.asked')";
 
+/// The columns and defaults of other tables that depend on the taken objects. `CASCADE` drops them, and a dump has no entry for them.
+const OF_OTHER_TABLES: &str = "SELECT DISTINCT i.type AS kind, i.identity AS name,
+      CASE WHEN f.oid IS NULL THEN format('ALTER TABLE %s ADD %I %s;', attrelid::regclass, attname, format_type(atttypid, atttypmod))
+        ELSE format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s;', attrelid::regclass, attname, pg_get_expr(adbin, adrelid)) END AS sql,
+      ARRAY[to_json(pg_identify_object_as_address('pg_class'::regclass, attrelid, 0))::text,
+        to_json(pg_identify_object_as_address(classid, objid, objsubid))::text] AS addresses
+    FROM (SELECT class, id FROM taken UNION SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, typarray]) FROM taken JOIN pg_type t
+        ON id = CASE class WHEN 'pg_class'::regclass THEN typrelid WHEN t.tableoid THEN t.oid END) used
+      JOIN pg_depend ON (refclassid, refobjid, deptype) = (class, id, 'n') LEFT JOIN pg_attrdef f ON (f.tableoid, f.oid) = (classid, objid)
+      JOIN pg_attribute ON (attrelid, attnum) = (coalesce(adrelid, objid), coalesce(adnum, objsubid))
+      JOIN pg_class c ON c.oid = attrelid AND relkind IN ('r', 'p') AND (f.oid IS NOT NULL OR classid = c.tableoid),
+      pg_identify_object(classid, objid, objsubid) i
+    WHERE (c.tableoid, c.oid) NOT IN (SELECT class, id FROM taken) ORDER BY 1 DESC, 2";
+
+#[derive(Deserialize)]
+struct OfOtherTable {
+    kind: String,
+    name: String,
+    sql: String,
+    /// Of the table, and of its column or default.
+    addresses: [String; 2],
+}
+
+async fn look_up(cluster: Session<'_>, addresses: &[&str]) -> Result<Vec<bool>> {
+    let ask = format!("SET LOCAL pgstead.asked = {}; {LOOK_UP}", quote_literal(&format!("[{}]", addresses.join(","))));
+    let answer = cluster.run("look for the objects in the cluster", &ask).await?.concat();
+    Ok((0..addresses.len()).map(|place| answer.as_bytes().get(place) != Some(&b'0')).collect())
+}
+
+async fn list_lost_columns(
+    copy: Session<'_>,
+    cluster: Session<'_>,
+    plan: &Plan,
+    left_out: &mut Vec<LeftOut>,
+) -> Result {
+    let (classes, oids): (Vec<u32>, Vec<u32>) =
+        plan.taken.iter().map(|at| (plan.entries[*at].class, plan.entries[*at].oid)).unzip();
+    let taken =
+        format!("WITH taken (class, id) AS (SELECT * FROM unnest({}, {}))", oid_array(&classes), oid_array(&oids));
+    let others: Vec<OfOtherTable> =
+        copy.rows("list the dependent columns", &format!("{taken} {OF_OTHER_TABLES}")).await?;
+    let addresses = Vec::from_iter(others.iter().flat_map(|other| &other.addresses).map(String::as_str));
+    let found = look_up(cluster, &addresses).await?;
+    for (OfOtherTable { kind, name, sql, .. }, found) in others.into_iter().zip(found.chunks(2)) {
+        if found == [true, false] && !left_out.iter().any(|one| one.kind == kind && one.name == name) {
+            left_out.push(LeftOut { kind, name, sql });
+        }
+    }
+    Ok(())
+}
+
 pub(super) struct Plan {
     pub entries: Vec<Entry>,
     pub taken: BTreeSet<usize>,
@@ -42,7 +94,7 @@ pub(super) async fn make(
     is_renamed: bool,
 ) -> Result<(Plan, RecoveryReport)> {
     let (doing, is_whole) = ("compare the objects with the cluster", matches!(roots, Roots::Database));
-    let mut in_cluster = BTreeMap::new();
+    let mut in_cluster = BTreeMap::<usize, bool>::new();
     let Choice { taken, left_out, mut obstacles, .. } = loop {
         let choice = choose(&entries, roots, is_renamed, &in_cluster);
         if choice.unknown.is_empty() {
@@ -50,11 +102,8 @@ pub(super) async fn make(
         }
         let addresses =
             Vec::from_iter(choice.unknown.iter().filter_map(|at| Some(entries[*at].object.as_ref()?.address.as_str())));
-        let asked = quote_literal(&format!("[{}]", addresses.join(",")));
-        let answer = cluster.run(doing, &format!("SET LOCAL pgstead.asked = {asked}; {LOOK_UP}")).await?.concat();
-        for (place, at) in choice.unknown.into_iter().enumerate() {
-            in_cluster.insert(at, answer.as_bytes().get(place) != Some(&b'0'));
-        }
+        let found = look_up(cluster, &addresses).await?;
+        in_cluster.extend(choice.unknown.into_iter().zip(found));
     };
     let (mut tables, mut extensions, mut roles) = (Vec::<u32>::new(), Vec::<u32>::new(), BTreeSet::<String>::new());
     if is_whole {
@@ -99,7 +148,11 @@ pub(super) async fn make(
     report.unlisted = obstacles.len().saturating_sub(OBSTACLES_MAX);
     obstacles.truncate(OBSTACLES_MAX);
     report.obstacles = obstacles;
-    Ok((Plan { entries, taken, relations }, report))
+    let plan = Plan { entries, taken, relations };
+    if !is_whole {
+        list_lost_columns(copy, cluster, &plan, &mut report.left_out).await?;
+    }
+    Ok((plan, report))
 }
 
 fn describe(

@@ -39,8 +39,8 @@ pub(super) struct Relation {
     pub name: String,
     /// Its `relkind`.
     pub kind: char,
-    schema: String,
-    owner: String,
+    pub schema: String,
+    pub owner: String,
     target: String,
     /// An extension's `WHERE` clause for the rows that users have added.
     filter: String,

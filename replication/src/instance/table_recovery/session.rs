@@ -9,19 +9,16 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 pub(super) type Result<T = ()> = std::result::Result<T, InstanceError>;
 
-/// Both sides must print and read each value alike. The replica role keeps event triggers from firing before Postgres 17.
+/// Both sides must print and read each value alike. The replica role keeps event triggers out of the superuser's statements.
 pub(super) const SAME_TEXT: &str =
     "SET datestyle = ISO; SET intervalstyle = postgres; SET timezone = UTC; SET lc_monetary = 'C';
     SET extra_float_digits = 3; SET xmloption = content; SET array_nulls = on; SET quote_all_identifiers = off;
     SET session_replication_role = replica";
 
 /// Owners can create types in `pg_temp`, so it comes last. A lock that the load waits for blocks the application's queries too.
-/// The definition of a user mapping has a password, so no statement is logged.
 const IN_CLUSTER: &str = "SET role = none; SET search_path = pg_catalog, pg_temp; SET synchronous_commit = on; SET lock_timeout = '3s';
     SET check_function_bodies = off; SET row_security = on; SET default_tablespace = '';
-    SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic;
-    SET pg_stat_statements.track_utility = off; SET pgaudit.log = none;
-    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('jit', 'idle_session_timeout', 'transaction_timeout', 'event_triggers')";
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('jit', 'idle_session_timeout', 'transaction_timeout')";
 
 /// The SQLSTATEs, or their classes, of errors that another attempt may not meet: lost sessions, deadlocks, and locks.
 const PASSING: [&str; 5] = ["08", "25", "40", "55P03", "57"];

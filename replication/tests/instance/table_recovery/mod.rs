@@ -120,7 +120,10 @@ fn left_out(report: &RecoveryReport) -> Vec<&str> {
 
 #[tokio::test]
 async fn a_table_returns_with_its_types_and_the_reported_sql_completes_the_database() {
-    let scene = Scene::new("").await;
+    let scene = Scene::new(
+        "CREATE TABLE shop.bills (n int DEFAULT nextval('shop.orders_number_seq') + 1, of_orders shop.orders[])",
+    )
+    .await;
     let before = scene.dump("app").await;
     scene.run("DROP TABLE shop.orders CASCADE; DROP TYPE shop.place; DROP FUNCTION shop.is_positive CASCADE; DROP DOMAIN IF EXISTS shop.amount").await;
     scene.run("ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT ALL ON TABLES TO clerk; ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT ALL ON TYPES TO clerk").await;
@@ -130,7 +133,10 @@ async fn a_table_returns_with_its_types_and_the_reported_sql_completes_the_datab
     scene.assert_dump_is(&dropped).await;
     let report = scene.recover(tables(&["orders"]), None).await;
     assert_eq!(report, planned.report);
-    assert_eq!(left_out(&report), ["view", "view", "table constraint", "publication relation"]);
+    assert_eq!(
+        left_out(&report),
+        ["view", "view", "table constraint", "publication relation", "table column", "default value"]
+    );
     for one in &report.left_out {
         scene.run("ALTER DEFAULT PRIVILEGES FOR ROLE app REVOKE ALL ON TABLES FROM clerk; ALTER DEFAULT PRIVILEGES FOR ROLE app REVOKE ALL ON TYPES FROM clerk").await;
         scene.run(&one.sql).await;
@@ -233,7 +239,7 @@ async fn an_obstacle_or_a_lost_commit_leaves_the_cluster_untouched() {
 #[tokio::test]
 async fn a_definition_runs_with_only_its_owners_rights() {
     let more = "SET ROLE app; CREATE TABLE shop.calls (who name); CREATE TABLE shop.orders_to_run (statement text);
-        CREATE FUNCTION shop.note() RETURNS void LANGUAGE plpgsql AS $$ DECLARE one text; BEGIN INSERT INTO shop.calls VALUES (current_user);
+        CREATE FUNCTION shop.note() RETURNS void LANGUAGE plpgsql AS $$ DECLARE one text; BEGIN INSERT INTO shop.calls VALUES (current_user || ' ' || current_setting('session_replication_role'));
           FOR one IN TABLE shop.orders_to_run LOOP EXECUTE one; END LOOP; END $$;
         CREATE FUNCTION shop.seen(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM shop.note(); RETURN $1; END';
         CREATE DOMAIN shop.checked AS int CHECK (shop.seen(VALUE) > 0);
@@ -252,5 +258,8 @@ async fn a_definition_runs_with_only_its_owners_rights() {
     }
     scene.run("TRUNCATE shop.orders_to_run").await;
     scene.recover(all, None).await;
-    assert_eq!(scene.value("SELECT string_agg(DISTINCT who, ' ') || (count(*) >= 5) FROM shop.calls").await, "apptrue");
+    assert_eq!(
+        scene.value("SELECT string_agg(DISTINCT who, ' ') || (count(*) >= 5) FROM shop.calls").await,
+        "app origintrue"
+    );
 }
