@@ -9,7 +9,8 @@ use anyhow::anyhow;
 use pgstead_api::backend::Rejected;
 use pgstead_backups::{Progress, find_losses};
 use pgstead_types::Tick;
-use pgstead_types::backups::{Loss, LossFilter, LossId, LossKind, Losses, LostObject, Restorable};
+use pgstead_types::backups::{Loss, LossFilter, LossId, LossKind, Losses, LostObject, Moment, Restorable};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -43,7 +44,7 @@ pub async fn find(
     filter: &LossFilter,
     limit: usize,
 ) -> Result<Losses, Rejected> {
-    Search::open(backups, source, only).await?.run(filter, limit).await
+    Search::open(backups, source, only).await?.run(filter, limit).await.map(|(found, _)| found)
 }
 
 /// Finds the newest drop of each wanted table, schema or database. One transaction must have dropped them all.
@@ -56,17 +57,11 @@ pub async fn last_drop(
     let search = Search::open(backups, source, only).await?;
     let (mut ids, mut objects, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
     for filter in wanted {
-        let filter = &LossFilter { rows_min: Some(u64::MAX), ..filter.clone() };
-        // The drop is usually the newest loss, and a search for one loss does not read the older WAL.
-        let mut found = search.run(filter, 1).await?;
-        if found.is_cut && newest_drop(&found.losses, filter).is_none() {
-            found = search.run(filter, LOSSES_BEFORE_DROP_MAX).await?;
-        }
-        let (id, object) = newest_drop(&found.losses, filter).ok_or_else(|| no_drop(source, filter, &found))?;
+        let (id, object, mut notes) = search.last_drop(source, filter).await?;
         ids.push(id);
-        objects.push(object.clone());
-        found.warnings.retain(|warning| !warnings.contains(warning));
-        warnings.append(&mut found.warnings);
+        objects.push(object);
+        notes.retain(|warning| !warnings.contains(warning));
+        warnings.append(&mut notes);
     }
     let id = ids.iter().copied().min_by_key(|id| id.0.lsn).ok_or_else(|| refused("nothing is named to look for"))?;
     if ids.iter().any(|other| *other != id) {
@@ -102,17 +97,57 @@ impl<'a> Search<'a> {
         SEARCH_TIME_MAX.saturating_sub(Tick::now().since(self.begun))
     }
 
+    /// Searches back from the newest backup in growing steps, because the drop is usually recent. Returns the warnings too.
+    async fn last_drop(
+        &self,
+        source: &str,
+        filter: &LossFilter,
+    ) -> Result<(LossId, LostObject, Vec<String>), Rejected> {
+        let mut ends = BTreeSet::new();
+        for (_, held) in &self.archives {
+            ends.extend(held.catalog.good().map(|backup| backup.finished));
+        }
+        let mut backups_back = 1;
+        loop {
+            // A search begins with the last backup that has ended before `since`.
+            let since = ends.iter().nth_back(backups_back - 1).filter(|_| backups_back < ends.len());
+            let since = since.map(|end| Moment(end.0.saturating_add(1)));
+            let filter = LossFilter { since, rows_min: Some(u64::MAX), ..filter.clone() };
+            let (found, complete) = self.run(&filter, LOSSES_BEFORE_DROP_MAX).await?;
+            match newest_drop(&found.losses, &filter) {
+                Some((loss, object)) if complete.iter().any(|held| has_all_wal_after(held, loss)) => {
+                    return Ok((loss.id, object.clone(), found.warnings.clone()));
+                }
+                // An older table of the same name would come back without a word.
+                Some((loss, _)) => {
+                    let cause = found.warnings.first().map_or("the WAL has a gap", String::as_str);
+                    return Err(refused(format!(
+                        "{} was dropped at {}, but a later drop may be missing from the search ({cause}); if that is \
+                         the right one, give --before {}",
+                        subject(&filter),
+                        loss.at,
+                        loss.id
+                    )));
+                }
+                None if since.is_none() || found.is_cut => return Err(no_drop(source, &filter, &found)),
+                None => backups_back *= 4,
+            }
+        }
+    }
+
     /// Searches every repository, because each may have WAL that the others lack. It fails only if none can be searched.
-    async fn run(&self, filter: &LossFilter, limit: usize) -> Result<Losses, Rejected> {
+    /// Also returns the archives that have the newest commits and were searched without a warning.
+    async fn run(&self, filter: &LossFilter, limit: usize) -> Result<(Losses, Vec<&Source>), Rejected> {
         let turn = timeout(self.time_left(), self.backups.search_turns.acquire()).await;
         let _turn = turn.map_err(|_| refused("other searches of backups are under way; try again later"))?;
         let searches = self.archives.iter().map(|(_, source)| self.run_in(Arc::clone(source), filter.clone(), limit));
         let results = futures::future::join_all(searches).await;
-        let (mut found, mut warnings) = (Vec::new(), self.warnings.clone());
-        for ((repository, _), result) in self.archives.iter().zip(results) {
+        let (mut found, mut complete, mut warnings) = (Vec::new(), Vec::new(), self.warnings.clone());
+        for ((repository, source), result) in self.archives.iter().zip(results) {
             match result {
                 Ok(losses) => {
                     warnings.extend(losses.warnings.iter().map(|why| format!("repository {repository}: {why}")));
+                    complete.extend((!source.is_behind && losses.warnings.is_empty()).then_some(&**source));
                     found.push(losses);
                 }
                 Err(why) => warnings.push(format!("repository {repository}: {why:#}")),
@@ -121,7 +156,7 @@ impl<'a> Search<'a> {
         if found.is_empty() {
             return Err(refused(warnings.join("; ")));
         }
-        Ok(Losses { warnings, ..merge(found, limit) })
+        Ok((Losses { warnings, ..merge(found, limit) }, complete))
     }
 
     async fn run_in(&self, source: Arc<Source>, filter: LossFilter, limit: usize) -> anyhow::Result<Losses> {
@@ -169,7 +204,7 @@ fn add_range(ranges: &mut Vec<Restorable>, mut new: Restorable) {
 }
 
 /// A search for a table also finds its partitions and its other names. Their drops are not the drop of that name.
-fn newest_drop<'a>(losses: &'a [Loss], filter: &LossFilter) -> Option<(LossId, &'a LostObject)> {
+fn newest_drop<'a>(losses: &'a [Loss], filter: &LossFilter) -> Option<(&'a Loss, &'a LostObject)> {
     let is_it = |object: &&LostObject| match (object.kind, &filter.table) {
         (LossKind::DropDatabase, _) => true,
         (LossKind::DropSchema, None) => filter.schema.is_some(),
@@ -177,7 +212,14 @@ fn newest_drop<'a>(losses: &'a [Loss], filter: &LossFilter) -> Option<(LossId, &
             .is_some_and(|(schema, table)| table == wanted || format!("{schema}.{table}") == *wanted),
         _ => false,
     };
-    losses.iter().find_map(|loss| Some((loss.id, loss.objects.iter().find(is_it)?)))
+    losses.iter().find_map(|loss| Some((loss, loss.objects.iter().find(is_it)?)))
+}
+
+fn has_all_wal_after(source: &Source, loss: &Loss) -> bool {
+    match source.catalog.restorable().as_slice() {
+        [_] if loss.cluster != source.archive.cluster => true,
+        ranges => ranges.last().is_some_and(|range| range.from <= loss.at),
+    }
 }
 
 fn subject(filter: &LossFilter) -> String {
@@ -204,7 +246,6 @@ fn no_drop(source: &str, filter: &LossFilter, found: &Losses) -> Rejected {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgstead_types::backups::Moment;
     use pgstead_types::{ClusterId, Lsn, Position, Timeline};
 
     fn loss(lsn: u64, kind: LossKind, table: Option<&str>) -> Loss {
@@ -242,7 +283,7 @@ mod tests {
             loss(5, LossKind::DropTable, Some("orders")),
             loss(3, LossKind::DropSchema, None),
         ];
-        let newest = |filter| newest_drop(&losses, &filter).map(|(id, _)| id.0.lsn.0);
+        let newest = |filter| newest_drop(&losses, &filter).map(|(loss, _)| loss.xid);
         for (name, expected) in [("orders", Some(5)), ("public.orders", Some(5)), ("other.orders", None)] {
             assert_eq!(newest(LossFilter { table: Some(name.into()), ..LossFilter::default() }), expected);
         }

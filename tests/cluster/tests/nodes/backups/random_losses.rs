@@ -152,7 +152,7 @@ impl History {
             "truncate" | "rewrite" => format!("select {line} from pg_class where oid in {tree} and relkind = 'r'"),
             _ => format!(
                 "select {line} || ' ' || count(*) from (select tableoid as oid from {table} where {rows}) changed \
-                 group by oid having count(*) >= {ROWS_LEAST}"
+                 group by oid"
             ),
         };
         let objects = Objects::from_iter(column(&session, &fill(&objects.replace("{kind}", kind))).await?);
