@@ -57,7 +57,7 @@ pub use restore::append::{extend_wal, request_replay};
 pub use restore::follow::{Ahead, Continuity};
 pub use restore::snapshot::{next_commit, restore_on_snapshot};
 pub use restore::{
-    FetchedSettings, Shortcut, Unfinished, can_replay_again, discard_unfinished, fetch, restore, restore_tables,
+    FetchedSettings, Limits, Shortcut, Unfinished, can_replay_again, discard_unfinished, fetch, restore, restore_within,
 };
 pub use retention::{Dated, Expired, expire, plan_expiry};
 pub use survey::{Found, Survey, survey};

@@ -40,20 +40,28 @@ use wal_files::{segment_files, write_wal};
 ///
 /// [`Error::NeedsOlderBackup`] says that the backup is unusable, and that another one leads to the same `stop`.
 pub fn restore(archive: &Archive, backup: BackupId, stop: Position, into: &Path, progress: &Progress) -> Result<()> {
-    restore_tables(archive, backup, stop, None, into, progress)
+    restore_within(archive, backup, stop, &Limits::default(), into, progress)
 }
 
-/// Like [`restore`], but with `only` it may leave out the pages of other tables. A [`Shortcut`] in the directory then names their files.
+#[derive(Clone, Debug, Default)]
+pub struct Limits {
+    /// The pages of other tables need not be fetched.
+    pub only: Option<NeededTables>,
+    /// The space that the restore may take, if nobody has checked that before.
+    pub room: Option<Bytes>,
+}
+
+/// Like [`restore`], but it may leave out the pages of tables. A [`Shortcut`] in the directory then names their files.
 /// The replay needs none of those pages: the WAL has an image of each page before its first change.
-pub fn restore_tables(
+pub fn restore_within(
     archive: &Archive,
     backup: BackupId,
     stop: Position,
-    only: Option<&NeededTables>,
+    limits: &Limits,
     into: &Path,
     progress: &Progress,
 ) -> Result<()> {
-    write_directory(archive, backup, stop, only, into, progress, &|_, _, _| Ok(()))
+    write_directory(archive, backup, stop, limits, into, progress, &|_, _, _| Ok(()))
 }
 
 /// Like [`restore`], and writes a `postgresql.conf` with which plain Postgres can replay the WAL. `spec` is the cluster's spec at
@@ -66,7 +74,7 @@ pub fn fetch(
     into: &Path,
     progress: &Progress,
 ) -> Result<FetchedSettings> {
-    write_directory(archive, backup, stop, None, into, progress, &|folder, backup, parameters| {
+    write_directory(archive, backup, stop, &Limits::default(), into, progress, &|folder, backup, parameters| {
         let settings = FetchedSettings::calc(spec.unwrap_or(&backup.spec), parameters);
         folder.put("postgresql.conf", settings.render(stop.timeline).as_bytes()).map(|()| settings)
     })
@@ -79,7 +87,7 @@ fn write_directory<T>(
     archive: &Archive,
     backup: BackupId,
     stop: Position,
-    only: Option<&NeededTables>,
+    Limits { only, room }: &Limits,
     into: &Path,
     progress: &Progress,
     configure: Configure<'_, T>,
@@ -90,17 +98,19 @@ fn write_directory<T>(
         return Err(Error::NeedsOlderBackup { why, older });
     }
     // The restore itself explains damage, or finds a way around it.
-    let needed = only.map(|tables| if_intact(needed_files(archive, &catalog, backup, stop.lsn, tables, progress)));
+    let needed =
+        only.as_ref().map(|tables| if_intact(needed_files(archive, &catalog, backup, stop.lsn, tables, progress)));
     let mut needed = needed.transpose()?.flatten().flatten();
     loop {
-        let error = match restore_once(archive, &catalog, (backup, needed.as_ref()), stop, into, progress, configure) {
-            Ok(Some(configured)) => return Ok(configured),
-            Ok(None) => {
-                needed = None;
-                continue;
-            }
-            Err(error) => error,
-        };
+        let error =
+            match restore_once(archive, &catalog, (backup, needed.as_ref(), *room), stop, into, progress, configure) {
+                Ok(Some(configured)) => return Ok(configured),
+                Ok(None) => {
+                    needed = None;
+                    continue;
+                }
+                Err(error) => error,
+            };
         let Some(damage) = Damage::find(&catalog, &error) else { return Err(error) };
         // The parts of a merged piece stay for a day, so the same WAL may be there twice.
         let has_wal = damage.rest.backup(backup).is_ok_and(|backup| damage.rest.wal_for(backup, stop.lsn).is_some());
@@ -125,7 +135,7 @@ pub fn discard_unfinished(folder: &Path, progress: &Progress) -> Result<()> {
 fn restore_once<T>(
     archive: &Archive,
     catalog: &Catalog,
-    (backup, needed): (BackupId, Option<&NeededFiles>),
+    (backup, needed, room): (BackupId, Option<&NeededFiles>, Option<Bytes>),
     stop: Position,
     into: &Path,
     progress: &Progress,
@@ -175,7 +185,15 @@ fn restore_once<T>(
         replayed::inspect(&bytes, span.from, backup.start, chain.segment_size)
     })?;
     let sizes = frames.values().map(pages::Pages::size).chain(wal.iter().map(|span| span.to.bytes_since(span.from)));
-    progress.begin(Bytes(sizes.map(|size| size.0).sum()));
+    let total = Bytes(sizes.map(|size| size.0).sum());
+    // The replay may add as much as the WAL has.
+    let takes = Bytes(total.0 + stop.lsn.bytes_since(backup.start).0);
+    if let Some(room) = room.filter(|room| *room < takes) {
+        return Err(Error::Refused(format!(
+            "the copy needs {takes}, and its pool can spare {room}; make room there, or cordon that node"
+        )));
+    }
+    progress.begin(total);
 
     let batches = Batch::group(frames);
     let steps =

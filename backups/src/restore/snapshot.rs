@@ -11,6 +11,7 @@ use crate::repository::Archive;
 use crate::wal::chain::Chain;
 use crate::wal::piece::Span;
 use crate::wal::records::{Kind, Record, Records};
+use crate::wal::touched::{self, Touched};
 use crate::work::{Progress, each};
 use pgstead_types::backups::Moment;
 use pgstead_types::{BackupId, Lsn, Position, Timeline};
@@ -26,7 +27,7 @@ const REDO_AT: usize = 40;
 pub fn next_commit(archive: &Archive, catalog: &Catalog, stop: Lsn) -> Result<Option<Moment>> {
     let spans = catalog.runs.iter().flat_map(|run| run.between(stop, run.to));
     for span in spans.filter(|span| span.piece.times.is_some()) {
-        if let Some(time) = records(archive, &catalog.chain, &span)?.iter().find_map(Record::time) {
+        if let Some(time) = records(archive, &catalog.chain, &span)?.iter().find_map(|(record, _)| record.time()) {
             return Ok(Some(time));
         }
     }
@@ -120,15 +121,27 @@ fn calc_stop(archive: &Archive, catalog: &Catalog, end: Lsn, planned: Position) 
     }
     let stop = catalog.chain.ending(end);
     for span in catalog.wal_between(planned, stop)? {
-        if records(archive, &catalog.chain, &span)?.iter().any(|record| record.kind != Kind::Other) {
+        if records(archive, &catalog.chain, &span)?.iter().any(|(record, closes)| record.kind != Kind::Other || *closes)
+        {
             return Err(Error::Refused(format!("it has commits from after the target: its WAL ends at {stop}")));
         }
     }
     Ok(stop)
 }
 
-fn records(archive: &Archive, chain: &Chain, span: &Span) -> Result<Vec<Record>> {
+/// `DROP DATABASE` begins with an update in place of a shared catalog. It then discards the database's pages, long before its own record.
+fn may_close_database(record: &[u8]) -> bool {
+    // The resource manager (10 is Heap), and its kind of record.
+    let is_in_place = matches!(record.get(16..18), Some(&[info, 10]) if info & 0x70 == 0x70);
+    let mut is_shared = false;
+    let mut note = |touched| is_shared |= matches!(touched, Touched::Block(relation, _) if relation.database == 0);
+    is_in_place && (touched::read(record, &mut note).is_none() || is_shared)
+}
+
+/// Each with the verdict of [`may_close_database`].
+fn records(archive: &Archive, chain: &Chain, span: &Span) -> Result<Vec<(Record, bool)>> {
     let bytes = span.piece.read(archive)?;
-    let records = Records::new(&bytes, span.piece.from, chain.segment_size);
-    Ok(records.filter(|record| span.from < record.end && record.begin < span.to).collect())
+    let mut records = Records::new(&bytes, span.piece.from, chain.segment_size);
+    let judged = std::iter::from_fn(|| Some((records.next()?, may_close_database(records.last_bytes()))));
+    Ok(judged.filter(|(record, _)| span.from < record.end && record.begin < span.to).collect())
 }

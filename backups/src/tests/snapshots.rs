@@ -1,4 +1,4 @@
-//! A snapshot stands in for a backup only if all its WAL lies on the way to the stop.
+//! A snapshot stands in for a backup only if all its WAL lies on the way to the stop. A copy stays within its room.
 
 use super::world::*;
 use crate::*;
@@ -68,6 +68,17 @@ fn no_replay_stops_before_the_end_of_a_snapshot_or_takes_a_later_commit() {
 }
 
 #[test]
+fn a_snapshot_from_within_a_drop_database_is_refused() {
+    for database in [0_u32, 5] {
+        let (mut world, backup) = backed_up();
+        let (redo, stop) = (world.end(), world.commit(10));
+        // An update in place of one block: its header, tablespace, database, file and number.
+        world.record((10, 0x70), 0, [0, 1664, database, 1262, 0].map(u32::to_le_bytes).as_flattened());
+        assert_eq!(prepare(&world, backup, &snapshot(&world, redo), stop).is_ok(), database != 0);
+    }
+}
+
+#[test]
 fn a_snapshot_with_abandoned_wal_or_of_another_cluster_is_refused() {
     let (mut world, backup) = backed_up();
     let redo = world.end();
@@ -84,4 +95,17 @@ fn a_snapshot_with_abandoned_wal_or_of_another_cluster_is_refused() {
         let refusal = prepare(&world, backup, &copy, stop).unwrap_err().to_string();
         assert!(refusal.contains(why), "{refusal}");
     }
+}
+
+#[test]
+fn a_copy_without_room_is_refused_before_it_takes_any() {
+    let ((world, backup), into, progress) = (backed_up(), folder(), Progress::default());
+    let stop = world.send().unwrap();
+    let within = |room| {
+        let limits = Limits { only: None, room: Some(pgstead_types::Bytes(room)) };
+        restore_within(&world.archive, backup, stop, &limits, into.path(), &progress)
+    };
+    assert!(within(20_000).unwrap_err().to_string().contains("make room"));
+    assert_eq!(progress.done().bytes.0, 0);
+    within(50_000).unwrap();
 }

@@ -7,13 +7,13 @@ use super::restore_upgraded::{self, AcrossUpgrade};
 use super::shortcuts;
 use super::table_recovery::Carrying;
 use anyhow::Context;
-use pgstead_backups::{Error, Progress, Repository, Shortcut, Unfinished, can_replay_again, restore_tables};
+use pgstead_backups::{Error, Limits, Progress, Repository, Shortcut, Unfinished, can_replay_again, restore_within};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Replayed;
-use pgstead_types::backups::{BackupNote, BackupsSeen, NeededTables, OlderBackup, RestoreEnd};
+use pgstead_types::backups::{BackupNote, BackupsSeen, OlderBackup, RestoreEnd};
 use pgstead_types::record::{ClusterRecord, RepositoryRecord, Restored};
 use pgstead_types::sessions::PREPARED_NAMED_MAX;
-use pgstead_types::{ClusterId, Finding, FindingCode, Tick};
+use pgstead_types::{Bytes, ClusterId, Finding, FindingCode, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,14 +90,15 @@ impl Restores {
         seen
     }
 
-    /// Runs a restore or a restore drill. An error means that another attempt may succeed.
+    /// Runs a restore or a restore drill. An error means that another attempt may succeed. The copy of a table recovery may take
+    /// `spare` bytes.
     pub async fn run(
         &self,
         nodes: &Nodes,
         instance: &AnyInstance,
         cluster: &ClusterRecord,
         from: &Restored,
-        repository: RepositoryRecord,
+        (repository, spare): (RepositoryRecord, Bytes),
         old_version: super::restore_upgraded::FindVersion<'_>,
     ) -> anyhow::Result<()> {
         let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
@@ -111,14 +112,15 @@ impl Restores {
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
             let upgrade = AcrossUpgrade::find(from, &repository, old_version).await?;
-            let only = shortcuts::needed_tables(instance, from);
+            let limits =
+                Limits { only: shortcuts::needed_tables(instance, from), room: from.recovers.as_ref().map(|_| spare) };
             let (repository, reported) = (&repository, &reported);
-            let mut filling = Filling { nodes, instance, repository, reported, upgrade, from: from.clone(), only };
+            let mut filling = Filling { nodes, instance, repository, reported, upgrade, from: from.clone(), limits };
             filling.fetch_and_replay().await?;
             if let Some(carrying) = &carrying {
                 // This ends with an error, or when the copy is deleted.
                 loop {
-                    let lacking = carrying.run(filling.only.is_some()).await;
+                    let lacking = carrying.run(filling.limits.only.is_some()).await;
                     filling.give_up_shortcuts(&lacking).await?;
                     filling.fetch_and_replay().await?;
                 }
@@ -176,8 +178,7 @@ struct Filling<'a> {
     reported: &'a ReportedRestore<'a>,
     upgrade: Option<AcrossUpgrade>,
     from: Restored,
-    /// The pages of other tables need not be fetched.
-    only: Option<NeededTables>,
+    limits: Limits,
 }
 
 impl Filling<'_> {
@@ -185,6 +186,10 @@ impl Filling<'_> {
         let (instance, reported) = (self.instance, self.reported);
         loop {
             let fetched = match &self.upgrade {
+                Some(_) if self.limits.room.is_some_and(|room| room < self.from.room()) => anyhow::bail!(
+                    "a copy from before an upgrade needs {}, and its pool cannot spare that; make room there, or cordon that node",
+                    self.from.room()
+                ),
                 Some(upgrade) => {
                     upgrade.fetch(instance.on_host()?, &self.from, |stage| reported.set(stage.into())).await?
                         == Replayed::Whole
@@ -204,12 +209,12 @@ impl Filling<'_> {
             self.reported.note(self.nodes, BackupNote::SnapshotUnusable { snapshot: seed.snapshot }).await;
         }
         let Restored { cluster, backup, stop, .. } = self.from;
-        let (progress, repository, only) = (Arc::default(), self.repository.clone(), self.only.clone());
+        let (progress, repository, limits) = (Arc::default(), self.repository.clone(), self.limits.clone());
         let data_dir = self.instance.config().data_dir.clone();
         self.reported.set(Stage::Fetching(Arc::clone(&progress)));
         let fetched = stoppable(&progress, move |progress| {
             let archive = Repository::open(&repository)?.archive(cluster);
-            restore_tables(&archive, backup, stop, only.as_ref(), &data_dir, progress)
+            restore_within(&archive, backup, stop, &limits, &data_dir, progress)
         });
         let Err(error) = fetched.await else { return Ok(true) };
         self.from = fall_back(self.nodes, self.from.clone(), error, self.reported).await?;
@@ -237,7 +242,7 @@ impl Filling<'_> {
     /// Empties the data directory. The next [`Self::fetch_and_replay`] fetches the whole backup.
     async fn give_up_shortcuts(&mut self, why: &anyhow::Error) -> anyhow::Result<()> {
         tracing::warn!(cluster = %self.reported.1, why = format!("{why:#}"), "the restore begins again with the whole backup");
-        self.only = None;
+        self.limits.only = None;
         self.instance.discard_partial().await?;
         Ok(self.instance.begin_restore().await?)
     }

@@ -332,7 +332,8 @@ impl NodeBackend {
         restored: &Restored,
     ) -> Result<(), Rejected> {
         let view = self.controller.view().ok_or(Rejected::NotController)?;
-        let room = restored.room().0;
+        // Only its node learns which files the copy of a table recovery needs, and checks the space for them.
+        let room = if restored.recovers.is_some() && !spec.is_in_vm() { 2 * restored.wal.0 } else { restored.room().0 };
         for node in nodes.filter_map(|node| record.nodes.get(&node)) {
             let storage = view.observed.nodes.get(&node.id).and_then(|seen| seen.report.storage.as_ref());
             let Some(pool) = storage.and_then(|storage| storage.pool_for(spec.storage_class.as_deref())) else {

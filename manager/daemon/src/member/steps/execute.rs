@@ -295,8 +295,16 @@ impl Executor<'_> {
     async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&from.repository)?.clone();
         let backups = &self.context.backups;
+        // As in the controller's check of a restore, the pool keeps a tenth of its size, or as much as the copy takes.
+        let spare = match self.context.storage.home(self.record()?.volume).filter(|_| from.recovers.is_some()) {
+            Some(pool) => {
+                let usage = pool.volumes.usage().await?;
+                Bytes(usage.free.0.saturating_sub(usage.total.0 / 10).max(usage.free.0 / 2))
+            }
+            None => Bytes(0),
+        };
         let old_version = |of, major| self.version_before_upgrade(of, major);
-        backups.restores.run(&backups.nodes, self.instance, self.cluster, from, repository, &old_version).await
+        backups.restores.run(&backups.nodes, self.instance, self.cluster, from, (repository, spare), &old_version).await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {
