@@ -8,12 +8,15 @@ use pgstead_types::backups::Moment;
 use pgstead_types::{Bytes, ClusterId, Lsn, Position};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use std::io::{Read, Write};
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 pub const NOTE: &str = "upgrade/origin";
 const PART_BYTES: u64 = 16 << 20;
+/// Enough for ten million relations.
+const LISTING_BYTES_MAX: u64 = 256 << 20;
 
 /// The major upgrade that made a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -57,6 +60,39 @@ impl Archive {
         }
         read_parts(origin, file, |name, bytes| progress.check().and_then(|()| put_over_damaged(self, name, bytes)))?;
         put_over_damaged(self, NOTE, &json(origin))
+    }
+
+    /// Some of the delta's files. It is one zstd stream: a line of JSON with the size of each file, and then the files in that order.
+    pub(crate) fn read_in_delta(
+        &self,
+        origin: &Origin,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<BTreeMap<String, Vec<u8>>> {
+        #[derive(Deserialize)]
+        struct Listed {
+            files: BTreeMap<String, u64>,
+        }
+        let mut packed = Vec::new();
+        for name in origin.parts() {
+            packed.append(&mut self.get(&name)?);
+        }
+        let unpack = || -> io::Result<BTreeMap<String, Vec<u8>>> {
+            let (mut stream, mut line) = (BufReader::new(zstd::Decoder::new(packed.as_slice())?), Vec::new());
+            stream.by_ref().take(LISTING_BYTES_MAX).read_until(b'\n', &mut line)?;
+            let mut files = BTreeMap::new();
+            for (path, size) in serde_json::from_slice::<Listed>(&line)?.files {
+                let mut file = stream.by_ref().take(size);
+                if is_wanted(&path) {
+                    let mut bytes = Vec::new();
+                    file.read_to_end(&mut bytes)?;
+                    files.insert(path, bytes);
+                } else {
+                    io::copy(&mut file, &mut io::sink())?;
+                }
+            }
+            Ok(files)
+        };
+        unpack().map_err(|error| Error::damaged(&self.path(&origin.parts().next().unwrap_or_default()), error))
     }
 
     /// The file gets the owner of its directory.

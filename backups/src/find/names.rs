@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 
 /// Objects with lower OIDs come from `initdb`.
 pub const FIRST_USER_OID: u32 = 16384;
-const PUBLIC_SCHEMA: u32 = 2200;
 /// `datconnlimit` of a database whose drop has begun.
 const INVALID_DATABASE: i32 = -2;
 /// Of one table. Damaged catalogs could have a circle.
@@ -116,7 +115,6 @@ impl Name {
 pub struct Names {
     rows: BTreeMap<Key, Row>,
     by_file: BTreeMap<Relation, u32>,
-    is_upgraded: bool,
     /// Where the drop of a database has begun. No connection to it is possible from there on.
     pub doomed: BTreeMap<u32, Lsn>,
 }
@@ -171,28 +169,5 @@ impl Names {
             next += 1;
         }
         lineage
-    }
-
-    /// The same objects after `pg_upgrade`. It keeps the OIDs and files of databases and tables, but gives schemas new OIDs. So the
-    /// old schemas move out of their way, and [`Self::learn_schema`] finds the new ones.
-    pub fn upgraded(self) -> Self {
-        let moved = |schema: u32| if schema == PUBLIC_SCHEMA { schema } else { !schema };
-        let mut names = Self { is_upgraded: true, ..Self::default() };
-        for (key, row) in self.rows {
-            match key.catalog {
-                PG_NAMESPACE => names.set(Key { oid: moved(key.oid), ..key }, Some(row)),
-                _ => names.set(key, Some(Row { namespace: moved(row.namespace), ..row })),
-            }
-        }
-        names
-    }
-
-    /// `stored` is the row of a table before a change.
-    pub fn learn_schema(&mut self, key: Key, stored: &Row) {
-        let schema = |row: &Row| Key::new(key.database, PG_NAMESPACE, row.namespace);
-        if self.is_upgraded && key.catalog == PG_CLASS && self.get(schema(stored)).is_none() {
-            let known = self.get(key).and_then(|row| self.get(schema(row))).cloned();
-            self.set(schema(stored), known);
-        }
     }
 }

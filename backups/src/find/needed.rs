@@ -44,7 +44,7 @@ pub fn needed_files(
         return Ok(None);
     }
     // The restore meets the same damage, and knows the ways around it.
-    let Some(mut replay) = if_intact(Replay::from_backup(archive, backup))? else { return Ok(None) };
+    let Some(mut replay) = if_intact(Replay::begin(archive, catalog, backup))? else { return Ok(None) };
     let mut left_out = BTreeSet::<Relation>::new();
     let walk = Walk { archive, catalog, wal: &run.between(backup.start, stop), progress };
     let walked = walk.run(&mut replay, &mut |names, commit| {

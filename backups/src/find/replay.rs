@@ -7,6 +7,7 @@ use super::names::{FIRST_USER_OID, Key, Names, Row};
 use super::stored::{CatalogFiles, Stored};
 use super::tuples::{Effect, FROZEN, File, NEVER};
 use crate::base_format::manifest::Manifest;
+use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
 use crate::wal::extract::{CATALOGS, Counted, Kept, PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE};
@@ -76,16 +77,8 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    pub fn from_backup(archive: &'a Archive, backup: &Manifest) -> Result<Self> {
-        let mut replay = Self::from_names(archive, backup, Names::default())?;
-        replay.stored = Stored::open(archive, backup)?;
-        replay.catalogs = replay.stored.read_catalogs(replay.major)?;
-        replay.consistent_at = Some(backup.end.lsn);
-        Ok(replay)
-    }
-
-    /// For WAL that begins with a checkpoint at which these names were true. The first change of each page has its image.
-    pub fn from_names(archive: &'a Archive, start: &Manifest, names: Names) -> Result<Self> {
+    /// `start` is one of [`Catalog::starts`].
+    pub fn begin(archive: &'a Archive, catalog: &Catalog, start: &Manifest) -> Result<Self> {
         let major = start.postgres_major;
         if !MAJORS.contains(&major) {
             let (least, most) = MAJORS.into_inner();
@@ -93,15 +86,19 @@ impl<'a> Replay<'a> {
                 "this build cannot search the WAL of Postgres {major}; expected {least} to {most}. Restore with --at"
             )));
         }
+        let stored = match catalog.upgrade_after(start.id) {
+            Some(origin) => Stored::in_delta(archive, origin)?,
+            None => Stored::in_backup(archive, start)?,
+        };
         Ok(Self {
-            stored: Stored::empty(archive),
+            catalogs: stored.read_catalogs(major)?,
+            stored,
             major,
-            catalogs: CatalogFiles::default(),
-            consistent_at: None,
+            consistent_at: Some(start.end.lsn),
             pending: BTreeMap::new(),
             committed: BTreeSet::new(),
             position: start.start,
-            names,
+            names: Names::default(),
             templates: BTreeSet::new(),
             unsure_from: None,
             moves: 0,
@@ -182,13 +179,13 @@ impl<'a> Replay<'a> {
                     continue;
                 }
                 if tuple.xmax != NEVER {
-                    let version = Version { order: u64::from(!is_added), is_added: false, key, row: row.clone() };
+                    let version = Version { order: 0, is_added: false, key, row: row.clone() };
                     self.pending.entry(tuple.xmax).or_default().versions.push(version);
                 }
                 if is_added {
                     self.names.set(key, Some(row));
                 } else {
-                    let version = Version { order: if tuple.xmax == NEVER { 2 } else { 0 }, is_added: true, key, row };
+                    let version = Version { order: u64::from(tuple.xmax == NEVER), is_added: true, key, row };
                     self.pending.entry(tuple.xmin).or_default().versions.push(version);
                 }
             }
@@ -267,9 +264,6 @@ impl<'a> Replay<'a> {
             if self.consistent_at.is_some() {
                 continue;
             }
-            if !is_added {
-                self.names.learn_schema(key, &row);
-            }
             // Before version 15.4, a drop did not mark the database as invalid first.
             if is_delete && catalog == PG_DATABASE {
                 self.names.doomed.entry(key.oid).or_insert(self.position);
@@ -313,7 +307,7 @@ impl<'a> Replay<'a> {
         if self.consistent_at.is_some() {
             return Ok(Some(()));
         }
-        versions.sort_by_key(|version| (version.key, version.order, version.is_added));
+        versions.sort_by_key(|version| (version.key, version.order));
         let changed = versions.chunk_by(|one, next| one.key == next.key).map(|steps| self.calc_change(steps)).collect();
         let at = Moment(outcome.stamp.saturating_add(POSTGRES_EPOCH_US));
         let commit = Commit { xid, at, begin: self.position, changed, versions, counts, dropped };
@@ -335,9 +329,7 @@ impl<'a> Replay<'a> {
     fn calc_change(&self, steps: &[Version]) -> (Key, (Option<Row>, Option<Row>)) {
         let (key, added) = (steps[0].key, steps.iter().filter(|step| step.is_added).count());
         let removed = steps.len() - added;
-        // After an upgrade, the names lack the rows that got new OIDs.
-        let unknown = steps.first().filter(|step| !step.is_added && step.order > 2).map(|step| &step.row);
-        let old = self.names.get(key).or(unknown);
+        let old = self.names.get(key);
         let remains = usize::from(old.is_some()) + added > removed;
         let new = steps.iter().rfind(|step| step.is_added).map(|step| &step.row).filter(|_| remains);
         (key, (old.cloned(), new.cloned()))

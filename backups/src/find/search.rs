@@ -1,13 +1,11 @@
 //! Searches all restorable WAL of a cluster for losses, newest first: each run from its oldest backup, then the cluster before an upgrade.
 
 use super::judge::Judge;
-use super::names::Names;
 use super::replay::Replay;
 use super::walk::Walk;
-use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::damage::{DETOURS_MAX, Damage};
-use crate::error::{Error, Result, if_intact};
+use crate::error::{Error, Result};
 use crate::lineage::UPGRADES_MAX;
 use crate::repository::Archive;
 use crate::work::Progress;
@@ -95,45 +93,18 @@ impl Search<'_> {
             let beyond = starts.iter().position(|start| !is_named && until.is_some_and(|until| until < start.begun));
             stop = beyond.map_or(stop, |place| starts[place].end.lsn);
             let starts = &starts[..beyond.unwrap_or(starts.len()).max(1)];
-            let starts = &starts[starts.iter().rposition(|start| Some(start.finished) < since).unwrap_or(0)..];
-            // The names from before an upgrade serve only until the first backup after it.
-            let passes = if catalog.upgrade_after(starts[0].id).is_some() { 2 } else { 1 };
-            for start in starts.iter().take(passes).rev() {
-                let mut replay = self.begin(archive, catalog, start)?;
-                let walk = Walk { archive, catalog, wal: &run.between(start.start, stop), progress: self.progress };
-                walk.run(&mut replay, &mut |names, commit| self.judge.on_commit(names, commit))?;
-                let room = self.limit.saturating_add(1).saturating_sub(self.found.losses.len());
-                self.found.losses.extend(self.judge.take_losses(archive.cluster, &catalog.chain, start.end.lsn, room));
-                self.found.warnings.extend(replay.unsure_from.map(|lsn| {
+            let start = starts[starts.iter().rposition(|start| Some(start.finished) < since).unwrap_or(0)];
+            let mut replay = Replay::begin(archive, catalog, start)?;
+            let walk = Walk { archive, catalog, wal: &run.between(start.start, stop), progress: self.progress };
+            walk.run(&mut replay, &mut |names, commit| self.judge.on_commit(names, commit))?;
+            let room = self.limit.saturating_add(1).saturating_sub(self.found.losses.len());
+            self.found.losses.extend(self.judge.take_losses(archive.cluster, &catalog.chain, start.end.lsn, room));
+            self.found.warnings.extend(
+                replay.unsure_from.map(|lsn| {
                     format!("the catalogs could not be followed at {lsn}; search again with a later --since")
-                }));
-                stop = start.end.lsn;
-            }
+                }),
+            );
         }
         Ok(())
-    }
-
-    fn begin<'a>(&mut self, archive: &'a Archive, catalog: &Catalog, start: &Manifest) -> Result<Replay<'a>> {
-        let Some(origin) = catalog.upgrade_after(start.id) else { return Replay::from_backup(archive, start) };
-        let before = archive.repository.archive(origin.cluster);
-        let names = if_intact(self.read_names(&before, start, origin.seal.lsn))?.flatten().unwrap_or_else(|| {
-            let why = "the names from before the upgrade cannot be read, so losses soon after it may be missing";
-            self.found.warnings.push(why.to_string());
-            Names::default()
-        });
-        Replay::from_names(archive, start, names.upgraded())
-    }
-
-    /// The names at the old cluster's seal. `start` has the id of a backup that leads there.
-    fn read_names(&self, archive: &Archive, start: &Manifest, seal: Lsn) -> Result<Option<Names>> {
-        let catalog = Catalog::read(archive)?;
-        let backup = catalog.good().find(|backup| backup.id == start.id);
-        let Some((backup, run)) = backup.and_then(|backup| Some((backup, catalog.run_of(backup)?))) else {
-            return Ok(None);
-        };
-        let mut replay = Replay::from_backup(archive, backup)?;
-        let walk = Walk { archive, catalog: &catalog, wal: &run.between(backup.start, seal), progress: self.progress };
-        walk.run(&mut replay, &mut |_, _| {})?;
-        Ok(Some(replay.names))
     }
 }

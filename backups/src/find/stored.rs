@@ -1,10 +1,11 @@
-//! Reads the catalogs and the states of transactions from a base backup, and nothing else of it.
+//! Reads the catalogs and the states of transactions from a base backup, or from the delta of a major upgrade.
 
 use super::names::Row;
 use super::tuples::{File, read_page};
 use crate::base::files::{first_block, logged_relation};
-use crate::base_format::manifest::{EXTENT, Index, Manifest, Slice, page_runs};
+use crate::base_format::manifest::{EXTENT, Hashes, Index, Manifest, Slice, page_runs};
 use crate::base_format::pages::PAGE;
+use crate::delta::Origin;
 use crate::error::Result;
 use crate::repository::Archive;
 use crate::wal::extract::{CATALOGS, PG_CLASS};
@@ -12,7 +13,6 @@ use crate::wal::file_map::{MAP_FILE, mapped_catalog, read_map};
 use crate::wal::layout::Relation;
 use crate::work::each;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 /// A file of `pg_xact` has 32 pages, with two bits for each transaction.
 const XIDS_PER_FILE: u32 = 32 * 4 * PAGE as u32;
@@ -29,31 +29,42 @@ pub struct CatalogFiles {
 pub struct Stored<'a> {
     archive: &'a Archive,
     index: Index,
-    /// The files of `pg_xact` that have been read.
-    states: BTreeMap<u32, Vec<u8>>,
+    /// The files from a delta, and those of `pg_xact` that have been read.
+    held: BTreeMap<String, Vec<u8>>,
 }
 
 impl<'a> Stored<'a> {
-    /// Stands for a backup without files.
-    pub fn empty(archive: &'a Archive) -> Self {
-        Self { archive, index: Index::default(), states: BTreeMap::new() }
+    pub fn in_backup(archive: &'a Archive, backup: &Manifest) -> Result<Self> {
+        Ok(Self { archive, index: backup.contents.read_index(archive)?, held: BTreeMap::new() })
     }
 
-    pub fn open(archive: &'a Archive, backup: &Manifest) -> Result<Self> {
-        Ok(Self { index: backup.contents.read_index(archive)?, ..Self::empty(archive) })
+    /// `pg_upgrade` makes new catalogs, so the delta has all of them, under their usual numbers.
+    pub fn in_delta(archive: &'a Archive, origin: &Origin) -> Result<Self> {
+        let is_catalog = |path: &str| logged_relation(path).is_some_and(|relation| CATALOGS.contains(&relation.file));
+        let held = archive.read_in_delta(origin, &|path| path.starts_with("pg_xact/") || is_catalog(path))?;
+        let slices = held.iter().map(|(path, bytes)| Slice {
+            path: path.clone(),
+            offset: 0,
+            length: bytes.len() as u64,
+            hashes: Hashes::Inline(Vec::new()),
+            extents: Vec::new(),
+        });
+        let index = Index { folders: Vec::new(), slices: slices.collect() };
+        Ok(Self { archive, index, held })
+    }
+
+    fn read(&self, slice: &Slice) -> Result<Vec<u8>> {
+        self.held.get(&slice.path).map_or_else(|| read_slice(self.archive, slice), |bytes| Ok(bytes.clone()))
     }
 
     pub fn has_committed(&mut self, xid: u32) -> Result<bool> {
-        let (number, within) = (xid / XIDS_PER_FILE, xid % XIDS_PER_FILE);
-        let states = match self.states.entry(number) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => {
-                let path = format!("pg_xact/{number:04X}");
-                let slice = self.index.slices.iter().find(|slice| slice.path == path);
-                unknown.insert(slice.map(|slice| read_slice(self.archive, slice)).transpose()?.unwrap_or_default())
-            }
-        };
-        Ok(states.get(within as usize / 4).is_some_and(|byte| (byte >> (within % 4 * 2)) & 3 == COMMITTED))
+        let (path, within) = (format!("pg_xact/{:04X}", xid / XIDS_PER_FILE), xid % XIDS_PER_FILE);
+        if !self.held.contains_key(&path) {
+            let slice = self.index.slices.iter().find(|slice| slice.path == path);
+            let states = slice.map(|slice| self.read(slice)).transpose()?.unwrap_or_default();
+            self.held.insert(path.clone(), states);
+        }
+        Ok(self.held[&path].get(within as usize / 4).is_some_and(|byte| (byte >> (within % 4 * 2)) & 3 == COMMITTED))
     }
 
     pub fn read_catalogs(&self, major: u16) -> Result<CatalogFiles> {
@@ -61,7 +72,7 @@ impl<'a> Stored<'a> {
         let maps: Vec<_> =
             self.index.slices.iter().filter_map(|slice| Some((database(slice)?.database, slice))).collect();
         let mut found = CatalogFiles::default();
-        for (database, map) in each(&maps, |(database, slice)| Ok((*database, read_slice(self.archive, slice)?)))? {
+        for (database, map) in each(&maps, |(database, slice)| Ok((*database, self.read(slice)?)))? {
             found.mapped.extend(read_map(database, &map).map(|file| (database, file)));
         }
         let mapped = |relation: Relation| {
@@ -93,7 +104,7 @@ impl<'a> Stored<'a> {
         });
         let wanted: Vec<_> = wanted.collect();
         let read = each(&wanted, |(relation, catalog, first, slice)| {
-            let pages: Vec<_> = read_slice(self.archive, slice)?.chunks(PAGE).map(read_page).collect();
+            let pages: Vec<_> = self.read(slice)?.chunks(PAGE).map(read_page).collect();
             Ok((*relation, *catalog, *first as u32, pages))
         })?;
         let mut files = BTreeMap::new();

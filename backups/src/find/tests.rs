@@ -2,7 +2,6 @@
 
 use super::image::{LZ4, PGLZ, ZSTD, restore_page};
 use super::judge::Judge;
-use super::names::Names;
 use super::replay::Replay;
 use super::tuples::read_page;
 use crate::tests::world::{Random, World};
@@ -73,6 +72,7 @@ fn history() -> Vec<Vec<u8>> {
     let (database, map) = (tuple(&class_row("shop", 0)), words(&[5, 1663, 16, 0x0059_2717, 1, PG_CLASS, PG_CLASS]));
     let commit = |xid| record((TRANSACTION, COMMIT | 0x80), xid, None, &words(&[0, 0, 8, 0]));
     vec![
+        record((XLOG, 0xb0), 0, Some((PG_DATABASE, &image_with(&[&words(&[5])[..], &[0; 100]].concat()))), &[]),
         record((XLOG, 0xb0), 0, Some((PG_CLASS, &image_with(&class_row("orders", 20_000)))), &[]),
         record((HEAP, UPDATE), 7, Some((PG_CLASS, &update)), &[0, 0, 0, 0, 1, 0, 0, 0x60, 0, 0, 0, 0, 2, 0]),
         record((HEAP, INSERT), 7, Some((PG_INHERITS, &tuple(&words(&[20_000, 20_002])))), &[1, 0, 0]),
@@ -102,10 +102,12 @@ fn extract(records: &[Vec<u8>]) -> Extract {
 #[test]
 fn no_record_makes_a_search_panic() {
     let (mut world, filter) = (World::new(), LossFilter::default());
-    let start = world.backup().unwrap();
+    let (mut start, catalog) = (world.backup().unwrap(), world.catalog());
+    // The two images stand for the backup's pages.
+    start.end.lsn = Lsn(102);
     let search = |records: &[Vec<u8>]| {
         let (extract, mut judge) = (extract(records), Judge::new(&filter));
-        let mut replay = Replay::from_names(&world.archive, &start, Names::default()).unwrap();
+        let mut replay = Replay::begin(&world.archive, &catalog, &start).unwrap();
         replay.on_counts(&extract.counts);
         for record in &extract.records {
             replay.on_record(record, &mut |names, commit| judge.on_commit(names, commit)).unwrap();
@@ -116,7 +118,7 @@ fn no_record_makes_a_search_panic() {
     let intact = search(&history());
     assert_eq!(
         intact,
-        [(11, LossKind::DropDatabase, 113), (8, LossKind::DropTable, 109), (7, LossKind::Truncate, 103)]
+        [(11, LossKind::DropDatabase, 114), (8, LossKind::DropTable, 110), (7, LossKind::Truncate, 104)]
     );
     let differs = |seed: &u64| {
         let (mut records, mut random) = (history(), Random(seed << 32));
