@@ -68,8 +68,10 @@ pub async fn run(args: &RecoverArgs, client: &Client, screen: &mut Screen<'_>) -
         let seconds = Tick::now().since(began).as_secs() + 1 + view.size_bytes / LOAD_BYTES_PER_S;
         let room = Bytes(begun.plan.size_bytes + 2 * begun.plan.wal_bytes);
         screen.note(&format!(
-            "Nothing was changed. The recovery takes about {seconds} s at {}/s. Its temporary copy needs up to {room} on {}.",
+            "Nothing was changed. The recovery takes about {seconds} s at {}/s. Each member needs {} for the load and its WAL, \
+             and the temporary copy up to {room} on {}.",
             Bytes(LOAD_BYTES_PER_S),
+            Bytes(2 * view.size_bytes),
             begun.nodes.join(", ")
         ))?;
     }

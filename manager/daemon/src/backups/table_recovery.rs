@@ -93,8 +93,24 @@ impl Carrying<'_> {
         let room = self.settle().await?.room;
         let (wanted, dry_run) = (self.asked.wanted.clone(), self.asked.dry_run);
         let (into, epoch) = self.log_in().await?;
-        let order = LoadOrder { wanted, into, dry_run, room };
+        let mut order = LoadOrder { wanted, into, dry_run: true };
         (self.say)("reading the definitions".into());
+        // The objects are written twice: as files, and as WAL. If the whole copy would fit, they need not be measured first.
+        let lack = |size: Bytes| room.filter(|free| free.0 / 2 < size.0);
+        if dry_run || self.copy.restored.as_ref().is_some_and(|from| lack(from.room()).is_some()) {
+            let mut report = self.in_epoch(epoch, self.instance.load_objects(&order, &|_| {})).await?.report;
+            let needed = Bytes(report.size.0.saturating_mul(2));
+            report.obstacles.extend(lack(report.size).map(|free| {
+                format!(
+                    "the load needs {needed} with its WAL, and a member's pool can spare only {free}; make room first"
+                )
+            }));
+            if dry_run || !report.obstacles.is_empty() {
+                self.end(report).await;
+                return Ok(());
+            }
+        }
+        order.dry_run = false;
         let progress = |percent: u8| (self.say)(format!("loading into the running cluster: {percent} %"));
         match self.in_epoch(epoch, self.instance.load_objects(&order, &progress)).await? {
             Loaded { report, proof: None } => self.end(report).await,
