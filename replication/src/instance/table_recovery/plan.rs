@@ -80,6 +80,21 @@ async fn list_lost_columns(
     Ok(())
 }
 
+/// A publication of all tables, or of a schema, sends the loaded rows. Its subscribers may still have the old ones, or lack the table.
+async fn list_publications(cluster: Session<'_>, plan: &Plan, left_out: &mut Vec<LeftOut>) -> Result {
+    let tables = plan.relations.iter().filter(|one| one.kind == 'r' && !one.is_unlogged);
+    let schemas = Vec::from_iter(BTreeSet::from_iter(tables.map(|one| quote_literal(&one.schema)))).join(", ");
+    let query = format!(
+        "SELECT DISTINCT pubname FROM unnest(ARRAY[{schemas}]::text[]) place, pg_publication p WHERE pubinsert AND (puballtables
+           OR p.oid IN (SELECT pnpubid FROM pg_publication_namespace JOIN pg_namespace s ON s.oid = pnnspid WHERE nspname = place))"
+    );
+    for name in cluster.run("list the publications", &query).await? {
+        let name = format!("{name} (it sends the loaded rows, so each subscriber needs empty tables of these names)");
+        left_out.push(LeftOut { kind: "subscribers of publication".into(), name, sql: String::new() });
+    }
+    Ok(())
+}
+
 pub(super) struct Plan {
     pub entries: Vec<Entry>,
     pub taken: BTreeSet<usize>,
@@ -130,8 +145,12 @@ pub(super) async fn make(
             }
         }
     }
-    if tables.is_empty() && matches!(roots, Roots::Tables(_)) {
-        obstacles.push("the table belongs to an extension; recover its schema or its database".to_string());
+    if let Roots::Tables(named) = roots {
+        let undumped = Vec::from_iter(named.iter().filter(|oid| !tables.contains(oid)));
+        for oid in undumped {
+            let name = copy.run(doing, &format!("SELECT {oid}::regclass")).await?.concat();
+            obstacles.push(format!("table {name} belongs to an extension; recover its schema or its database"));
+        }
     }
     // No other role may inherit the objects, because their functions would then run with its rights.
     for role in cluster.run(doing, "SELECT rolname FROM pg_roles").await? {
@@ -151,6 +170,7 @@ pub(super) async fn make(
     let plan = Plan { entries, taken, relations };
     if !is_whole {
         list_lost_columns(copy, cluster, &plan, &mut report.left_out).await?;
+        list_publications(cluster, &plan, &mut report.left_out).await?;
     }
     Ok((plan, report))
 }

@@ -198,8 +198,13 @@ async fn a_partition_rejoins_its_parent_and_a_broken_foreign_key_guards_new_rows
     scene
         .run("DROP TABLE shop.orders CASCADE; DELETE FROM shop.customers WHERE id = 2; DROP ROLE \"odd; \"\"role'\"")
         .await;
+    scene.run("CREATE PUBLICATION whole FOR TABLES IN SCHEMA shop").await;
     let report = scene.recover(tables(&["late", "orders"]), None).await;
-    assert!(left_out(&report).ends_with(&["grant", "grant", "validation of foreign key"]), "{:#?}", report.left_out);
+    assert!(
+        left_out(&report).ends_with(&["subscribers of publication", "grant", "grant", "validation of foreign key"]),
+        "{:#?}",
+        report.left_out
+    );
     assert_eq!(scene.value("SELECT count(*) FROM shop.events").await, "60");
     assert_eq!(scene.value("SELECT convalidated FROM pg_constraint WHERE conname = 'orders_customer_fkey'").await, "f");
 }
