@@ -1,11 +1,11 @@
 //! The files of a backup that the recovery of some tables needs. A file is left out only if it is known to hold something else.
 
 use super::names::{FIRST_USER_OID, Key, Names};
-use super::replay::{MAJORS, Replay};
+use super::replay::Replay;
 use super::walk::Walk;
 use crate::base::files::logged_relation;
 use crate::catalog::Catalog;
-use crate::error::{Result, if_intact};
+use crate::error::{Error, Result, if_intact};
 use crate::repository::Archive;
 use crate::wal::extract::{PG_CLASS, PG_DATABASE, PG_INDEX};
 use crate::wal::layout::Relation;
@@ -36,7 +36,7 @@ pub fn needed_files(
     tables: &NeededTables,
     progress: &Progress,
 ) -> Result<Option<NeededFiles>> {
-    let backup = catalog.good().find(|held| held.id == backup && MAJORS.contains(&held.postgres_major));
+    let backup = catalog.good().find(|held| held.id == backup);
     let Some((backup, run)) = backup.and_then(|backup| Some((backup, catalog.run_of(backup)?))) else {
         return Ok(None);
     };
@@ -44,7 +44,11 @@ pub fn needed_files(
         return Ok(None);
     }
     // The restore meets the same damage, and knows the ways around it.
-    let Some(mut replay) = if_intact(Replay::begin(archive, catalog, backup))? else { return Ok(None) };
+    let begun = if_intact(Replay::begin(archive, catalog, backup));
+    if matches!(begun, Err(Error::Refused(_))) {
+        return Ok(None);
+    }
+    let Some(mut replay) = begun? else { return Ok(None) };
     let mut left_out = BTreeSet::<Relation>::new();
     let walk = Walk { archive, catalog, wal: &run.between(backup.start, stop), progress };
     let walked = walk.run(&mut replay, &mut |names, commit| {

@@ -22,7 +22,7 @@ use pgstead_types::backups::Moment;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The versions whose layouts are known.
-pub const MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
+const MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
 /// Kinds of records of [`DATABASE`].
 const CREATE_BY_FILE_COPY: u8 = 0x00;
 const CREATE_BY_WAL_LOG: u8 = 0x10;

@@ -6,17 +6,20 @@ use crate::base::files::{first_block, logged_relation};
 use crate::base_format::manifest::{EXTENT, Hashes, Index, Manifest, Slice, page_runs};
 use crate::base_format::pages::PAGE;
 use crate::delta::Origin;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::repository::Archive;
 use crate::wal::extract::{CATALOGS, PG_CLASS};
 use crate::wal::file_map::{MAP_FILE, mapped_catalog, read_map};
 use crate::wal::layout::Relation;
 use crate::work::each;
+use pgstead_types::Bytes;
 use std::collections::BTreeMap;
 
 /// A file of `pg_xact` has 32 pages, with two bits for each transaction.
 const XIDS_PER_FILE: u32 = 32 * 4 * PAGE as u32;
 const COMMITTED: u8 = 1;
+/// A search holds them in the memory of the controller. This is enough for a million relations.
+const CATALOGS_MAX: Bytes = Bytes(512 << 20);
 
 /// The files that hold catalogs.
 #[derive(Default)]
@@ -103,6 +106,12 @@ impl<'a> Stored<'a> {
             Some((relation, catalog_in(relation)?, first_block(&slice.path)? + slice.offset / PAGE as u64, slice))
         });
         let wanted: Vec<_> = wanted.collect();
+        let size = Bytes(wanted.iter().fold(0, |sum, (.., slice)| slice.length.saturating_add(sum)));
+        if size > CATALOGS_MAX {
+            return Err(Error::Refused(format!(
+                "the catalogs in the backup take {size}, and a search reads at most {CATALOGS_MAX}; choose a time with --at"
+            )));
+        }
         let read = each(&wanted, |(relation, catalog, first, slice)| {
             let pages: Vec<_> = self.read(slice)?.chunks(PAGE).map(read_page).collect();
             Ok((*relation, *catalog, *first as u32, pages))
