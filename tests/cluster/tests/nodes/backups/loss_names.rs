@@ -5,6 +5,7 @@ use anyhow::{Context, ensure};
 use pgstead_api::view::{DataLossView, DataLossesView};
 use pgstead_cluster_tests::fixtures::Pinned;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio_postgres::Client;
 
 const ROWS: &str = "as select generate_series(1, 3000) as id";
@@ -118,7 +119,7 @@ async fn follow_catalogs(version: Pinned, compression: &str) -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_follow_rewritten_catalogs_and_copied_databases() -> anyhow::Result<()> {
-    follow_catalogs(Pinned::V17, "pglz").await
+    follow_catalogs(Pinned::V17, "lz4").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -158,13 +159,52 @@ async fn a_search_needs_either_the_index_or_the_wal() -> anyhow::Result<()> {
     expect(&bed, "", both).await
 }
 
+async fn change_catalogs_during_backups() -> anyhow::Result<()> {
+    let bed = start(Pinned::V17, "off").await?;
+    let (app, mut made) = (bed.superuser("app", "app").await?, 0_usize);
+    for round in 0..4 {
+        let (first, is_taken) = (made, AtomicBool::new(false));
+        let backup = async { bed.take_backup().await.map(|_| is_taken.store(true, Relaxed)) };
+        let changes = async {
+            while !is_taken.load(Relaxed) {
+                let upkeep = ["vacuum pg_class", "vacuum full pg_class", "", "vacuum full pg_namespace", "checkpoint"];
+                let script = format!(
+                    "create schema s{made}; create table s{made}.new (id int primary key)
+                    alter table s{made}.new rename to t
+                    begin; drop schema s{made} cascade; rollback
+                    {}",
+                    if made % 4 == 0 { upkeep[(made / 4 + round) % 5] } else { "" }
+                );
+                run(&app, &script).await?;
+                made += 1;
+            }
+            anyhow::Ok(())
+        };
+        tokio::try_join!(backup, changes)?;
+        let since = format!("--limit 1000 --since {}", bed.insert(1).await?);
+        let mut expected = Vec::new();
+        for number in (first..made).step_by((made - first).div_ceil(200).max(1)) {
+            run(&app, &format!("drop table s{number}.t")).await?;
+            expected.push(format!("drop table app:s{number}.t -"));
+        }
+        expect(&bed, &since, &expected.join("\n")).await.with_context(|| format!("round {round}"))?;
+    }
+    Ok(())
+}
+
 mod long {
     use super::{Pinned, follow_catalogs};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "several backups under load"]
+    async fn names_are_right_after_backups_of_changing_catalogs() -> anyhow::Result<()> {
+        super::change_catalogs_during_backups().await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "three more versions of Postgres"]
     async fn names_follow_the_catalogs_of_each_version() -> anyhow::Result<()> {
-        for (version, compression) in [(Pinned::V15, "off"), (Pinned::V16, "zstd"), (Pinned::V18, "lz4")] {
+        for (version, compression) in [(Pinned::V15, "off"), (Pinned::V16, "pglz"), (Pinned::V18, "zstd")] {
             follow_catalogs(version, compression).await.map_err(|error| error.context(version.0))?;
         }
         Ok(())
