@@ -78,7 +78,10 @@ impl Executor<'_> {
             .await
         };
         match prepared.await {
-            Ok(()) => Ok(instance.mark_restoring().await?),
+            Ok(()) => {
+                tracing::info!(cluster = %self.cluster.spec.name, "the restore begins with snapshot {}", seed.snapshot);
+                Ok(instance.mark_restoring().await?)
+            }
             Err(error) if error.downcast_ref().is_some_and(Error::may_pass) => Err(error),
             Err(error) => {
                 self.warn_of_snapshot(&format!("{error:#}"));

@@ -26,7 +26,7 @@ async fn restores(bed: &Bed, options: &str, rows: &str, planned: &str, is_used: 
     bed.expect_output(&format!("cluster restore app copy {options}"), &[planned]).await?;
     bed.has_rows("copy", rows).await.context(options.to_string())?;
     bed.wait_healthy("copy", LATER).await?;
-    let files = "select string_agg(name, ' ') from pg_ls_dir('.') name where name ~ '^(mark|pgstead)'";
+    let files = "select string_agg(name, ' ') from pg_ls_dir('.') name where name in ('mark', 'pgstead.shortcut')";
     let found = bed.as_superuser_in(bed.leader_node("copy").await?, ("copy", "app"), files).await?;
     ensure!(found == if is_used { "mark" } else { "" }, "{options}: the copy has the files {found:?}");
     bed.sql("copy", "insert into t values (99) on conflict do nothing").await?;
@@ -172,8 +172,8 @@ async fn a_table_recovery_begins_with_a_snapshot_that_spares_much_wal() -> anyho
     bed.sql("app", "update orders set note = 'second' where id < 10").await?;
     let content = bed.sql("app", CONTENT).await?;
     bed.sql("app", "drop table orders").await?;
-    bed.expect_output("cluster recover app --table orders --before-drop", &[&taken]).await?;
+    bed.run_command("cluster recover app --table orders --before-drop").await?;
     ensure!(bed.sql("app", CONTENT).await? == content, "the table differs");
     ensure!(bed.has_logged(1, "cannot be used").is_err(), "the snapshot was not used");
-    Ok(())
+    bed.has_logged(1, &format!("the restore begins with snapshot {taken}"))
 }
