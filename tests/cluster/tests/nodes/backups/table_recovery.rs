@@ -29,7 +29,7 @@ impl Bed {
     }
 
     async fn wait_until_recovery_is_cleaned_up(&self) -> anyhow::Result<()> {
-        let logins = "select count(*) from pg_roles where rolname like 'pgstead_link%'";
+        let logins = "select count(*) from pg_roles where rolcanlogin and rolname like 'pgstead_link%'";
         let look = async || anyhow::Ok((self.client()?.clusters().await?.len(), self.sql("app", logins).await?));
         let is_clean = async || match look().await {
             Ok((1, logins)) if logins == "0" => Ok(()),
