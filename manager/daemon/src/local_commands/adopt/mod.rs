@@ -100,6 +100,14 @@ async fn adopt(adoption: &Adoption<'_>, screen: &mut Screen<'_>) -> Result<(), F
         }
     };
     adoption.finish(&mut note, screen).await?;
+    if adoption.cluster().await.is_ok_and(|view| view.is_some_and(|view| view.spec.archive_command().is_some())) {
+        let links = adoption.layout.cluster_links().join(name);
+        screen.warn(&format!(
+            "the data directory is now {0}/pgdata, and the socket is in {0}. Give both to the program of archive_command on this \
+             host, such as pgBackRest, or it fails when this member leads",
+            links.display()
+        ))?;
+    }
     screen.show(&json!({ "adopted": place.path, "takes_writes": note.moves_writes }), |_, _| match note.moves_writes {
         true => {
             format!("cluster {name} takes writes, and the adoption is complete. Next: run ANALYZE, and turn on backups")

@@ -63,7 +63,9 @@ impl Patroni {
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, Failure> {
-        let listed = self.run(&["list", "--format", "json"]).await?;
+        let listed = self.run(&["list", "--format", "json"]).await.map_err(|failure| {
+            Failure::failed(format!("{}. If that program has another path, give --patronictl", failure.message))
+        })?;
         serde_json::from_slice(listed.as_bytes())
             .map_err(|why| Failure::failed(format!("the output of `patronictl list` is not understood: {why}")))
     }
