@@ -111,6 +111,12 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
     ensure!(old.inodes()? == inodes);
     old.has_every_row([of_old]).await?;
 
+    let has_no_obstacle = async || match old.command(2, &["--dry-run"], "").await {
+        Ok(said) if said.succeeded() => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the first adoption has left the old primary", SOON, has_no_obstacle).await?;
+
     // A standby that is promoted while it is being stopped has commits of its own.
     let promote =
         format!("{}/psql -X {} -c 'SELECT pg_promote()' && {stop}", postgres_bin()?.display(), third.uri("app"));
