@@ -237,7 +237,10 @@ async fn an_obstacle_or_a_lost_commit_leaves_the_cluster_untouched() {
         );
         scene.carrier.admit(&scene.live.instance.config()).await.unwrap();
     }
-    assert_eq!(scene.value("SELECT string_agg(datname, ' ') FROM pg_database WHERE oid >= 16384").await, "app");
+    assert_eq!(
+        scene.value("SELECT string_agg(datname, ' ') FROM pg_database WHERE datname !~ '^(postgres|template.)$'").await,
+        "app"
+    );
     scene.assert_dump_is(&before).await;
 }
 
