@@ -84,7 +84,7 @@ impl OperationView {
                 OperationKind::Member(_) => describe_by_hand(cluster, operation.id),
                 OperationKind::RecoverTables => match cluster.running_recovery() {
                     Some(TableRecovery { stage: RecoveryStage::Committing { .. }, .. }) => "committing".to_string(),
-                    Some(recovery) => format!("recovering {} through a temporary copy", recovery.asked.wanted),
+                    Some(_) => "using a temporary copy".to_string(),
                     None => "it is over".to_string(),
                 },
                 kind => describe_progress(kind, cluster),
