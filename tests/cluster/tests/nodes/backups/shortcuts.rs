@@ -18,7 +18,7 @@ async fn snapshot(bed: &Bed, options: &str) -> anyhow::Result<String> {
 }
 
 fn files_of(bed: &Bed, snapshot: &str) -> PathBuf {
-    bed.node(1).data_dir().join(format!("volumes/snap-{snapshot}/data"))
+    bed.node(1).data_dir().join(format!("pools/default/snap-{snapshot}/data"))
 }
 
 /// Checks the rows of a restore, the snapshot that it plans with, and whether its files are a snapshot's.
