@@ -133,6 +133,10 @@ impl Adoption<'_> {
         }
     }
 
+    pub async fn archives(&self) -> bool {
+        self.cluster().await.is_ok_and(|view| view.is_some_and(|view| view.spec.archive_command().is_some()))
+    }
+
     pub fn own_member<'v>(&self, view: &'v ClusterView) -> Option<&'v MemberView> {
         view.members.iter().find(|member| member.node.name == self.node.name)
     }

@@ -119,6 +119,9 @@ impl Adoption<'_> {
             self.run_command("--start-source", command).await?;
         }
         let advice = match self.patroni {
+            Some(_) if self.args.start_source.is_some() => {
+                "Patroni has yet to promote. With a synchronous mode, it promotes only its last leader"
+            }
             Some(_) => "start Patroni here. With a synchronous mode, it promotes only its last leader",
             None => "start the server here, and run `SELECT pg_promote()` on one server",
         };

@@ -78,9 +78,14 @@ async fn adopt(adoption: &Adoption<'_>, screen: &mut Screen<'_>) -> Result<(), F
         let note =
             note.ok_or_else(|| refused(format!("{path} is not adopted for {name}, or is given back already")))?;
         adoption.give_back(&note, screen).await?;
+        if adoption.archives().await {
+            screen.warn(&format!(
+                "give the program of archive_command, such as pgBackRest, the path {path} and its old socket again"
+            ))?;
+        }
         return screen.show(&json!({ "given_back": place.path }), |_, _| {
             format!(
-                "{path} is given back, and the old cluster takes writes. Do the same on its other hosts within 7 days. Then run \
+                "{path} is given back, and the old cluster takes writes. Give its other hosts back within 7 days, if any are left. Then run \
                  `pgstead cluster delete {name} --purge`"
             )
         });
@@ -100,7 +105,7 @@ async fn adopt(adoption: &Adoption<'_>, screen: &mut Screen<'_>) -> Result<(), F
         }
     };
     adoption.finish(&mut note, screen).await?;
-    if adoption.cluster().await.is_ok_and(|view| view.is_some_and(|view| view.spec.archive_command().is_some())) {
+    if adoption.archives().await {
         let links = adoption.layout.cluster_links().join(name);
         screen.warn(&format!(
             "the data directory is now {0}/pgdata, and the socket is in {0}. Give both to the program of archive_command on this \

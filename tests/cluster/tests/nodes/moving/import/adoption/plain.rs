@@ -104,7 +104,8 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
     ensure!(plan.contains("archive_command") && !plan.contains("hunter2"), "{plan}");
 
     let stop = third.stop_command();
-    old.succeeds(2, &["--stop-source", &stop]).await?;
+    let said = old.command(2, &["--stop-source", &stop, "--set", "archive_command=true"], "").await?;
+    ensure!(said.succeeded() && said.stderr.contains("clusters/app/pgdata"), "{said:?}");
     old.is_refused(2, &["--dry-run"], "may be adopted already").await?;
     undo(old, 2, third.start_again()).await?;
     source_says(&bed, third, "SELECT status FROM pg_stat_wal_receiver", "streaming").await?;
