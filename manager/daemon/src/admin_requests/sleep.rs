@@ -96,7 +96,12 @@ impl NodeBackend {
     }
 
     /// Returns whether the cluster came to meet the condition in time.
-    async fn await_cluster(&self, id: ClusterId, time: Duration, holds: impl Fn(&ClusterRecord) -> bool) -> bool {
+    pub(super) async fn await_cluster(
+        &self,
+        id: ClusterId,
+        time: Duration,
+        holds: impl Fn(&ClusterRecord) -> bool,
+    ) -> bool {
         let until = Tick::now() + time;
         loop {
             match self.consensus.record().clusters.get(&id).map(&holds) {

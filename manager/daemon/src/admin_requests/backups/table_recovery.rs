@@ -14,7 +14,11 @@ use pgstead_api::view::RestoreView;
 use pgstead_types::backups::{LossFilter, Objects, Target};
 use pgstead_types::record::{Command, OPERATOR, Recovers, RecoveryStep};
 use pgstead_types::{Bytes, ClusterId, OperationId, WallTime};
+use std::time::Duration;
 use uuid::Uuid;
+
+/// The record refuses a recovery until a chore has cleaned up after the last one. That usually takes a moment.
+const CLEAN_UP_TIME_MAX: Duration = Duration::from_secs(15);
 
 impl NodeBackend {
     pub(super) async fn begin_table_recovery(
@@ -57,7 +61,7 @@ impl NodeBackend {
                 Target::BeforeLoss(dropped.id)
             }
         };
-        self.drop_recovery_login(into).await?;
+        self.await_cluster(into, CLEAN_UP_TIME_MAX, |held| held.recovery_to_clean_up().is_none()).await;
         let name = Some(free_name(&record, source, "recovery")?);
         let body = RestoreBody { purpose: RestorePurpose::Drill, name, repository, ..RestoreBody::default() };
         let recovers = Recovers { operation: OperationId::from_uuid(Uuid::now_v7()), into, wanted, dry_run };
@@ -102,12 +106,8 @@ impl NodeBackend {
         let last = self.cluster(cluster)?.recovery_to_clean_up().map(|last| last.asked.operation);
         let Some(operation) = last else { return Ok(()) };
         let dropped = Recovery { cluster, operation }.ensure(&self.backups.nodes, Login::Dropped).await;
-        dropped.map_err(|why| refused(format!("the last table recovery cannot be cleaned up yet: {why:#}")))?;
+        dropped.map_err(refused)?;
         let step = RecoveryStep::CleanUp;
-        match self.propose(Command::TableRecovery { at: WallTime::now(), cluster, operation, step }).await {
-            // The chore and the next request may both be here.
-            Ok(_) | Err(Rejected::Refused(_)) => Ok(()),
-            Err(why) => Err(why),
-        }
+        self.propose(Command::TableRecovery { at: WallTime::now(), cluster, operation, step }).await.map(drop)
     }
 }
