@@ -254,7 +254,7 @@ def undo_at(size, own, peer):
         moment = sql(own, "SELECT now()")
         sql(own, "UPDATE orders SET total = 0 WHERE id = 1")
         await_shipped(own)
-        measure(f"restore from a snapshot, {size}", "pgstead", f"pgstead cluster restore app copy --at '{moment}' | grep {snapshot} "
+        measure(f"restore from a snapshot, {size}", "pgstead", f"pgstead cluster restore app copy --at '{moment}' 2>&1 | grep {snapshot} "
                 "&& pgstead psql copy -- -c 'CREATE TABLE written AS SELECT 1'")
         run("pgstead cluster delete copy --now --yes")
     run(f"pgstead snapshot remove {snapshot}")
