@@ -15,7 +15,9 @@ async fn a_dropped_database_of_a_deleted_cluster_is_found_and_restored() -> anyh
     let fill = "create table orders as select generate_series(1, 5000) as id";
     bed.as_superuser(1, "create database shop").await?;
     bed.as_superuser_in(1, ("app", "shop"), fill).await?;
-    for statement in [fill, "delete from orders where id <= 20", "delete from orders where id <= 1520"] {
+    for statement in
+        [fill, "analyze orders", "delete from orders where id <= 20", "delete from orders where id <= 1520"]
+    {
         bed.sql("app", statement).await?;
     }
     let between = bed.insert(1).await?;

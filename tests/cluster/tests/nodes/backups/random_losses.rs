@@ -178,10 +178,11 @@ impl History {
 
     async fn commit_record(&self, session: &Client, start: &str, xid: u32) -> anyhow::Result<(Moment, Lsn)> {
         let end = value(session, "select pg_current_wal_flush_lsn()").await?;
-        let timeline =
-            value(session, &format!("select ('x' || left(pg_walfile_name('{end}'), 8))::bit(32)::int")).await?;
+        // Without the names of files, `pg_waldump` takes the segment size from any file, and a standby's may be all zeros.
+        let files =
+            column(session, &format!("values (pg_walfile_name('{start}')), (pg_walfile_name('{end}'))")).await?;
         let wal = value(session, "select current_setting('data_directory') || '/pg_wal'").await?;
-        let args = ["-r", "Transaction", "-p", wal.as_str(), "-t", timeline.as_str(), "-s", start, "-e", end.as_str()];
+        let args = ["-r", "Transaction", "-p", wal.as_str(), "-s", start, "-e", end.as_str(), &files[0], &files[1]];
         let records =
             run_with(&self.versions.0.bin()?.join("pg_waldump"), &args, &[("TZ", "UTC")], "").await?.output()?;
         let (plain, prepared) = (format!("tx: {xid:10},"), format!("desc: COMMIT_PREPARED {xid}: "));
