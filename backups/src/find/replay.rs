@@ -26,6 +26,8 @@ const MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
 /// Kinds of records of [`DATABASE`].
 const CREATE_BY_FILE_COPY: u8 = 0x00;
 const CREATE_BY_WAL_LOG: u8 = 0x10;
+/// An update in place looks back this far, so that a transaction with many tables does not take quadratic time.
+const RECENT_VERSIONS: usize = 256;
 
 /// A row that a transaction has added or removed.
 pub struct Version {
@@ -275,6 +277,11 @@ impl<'a> Replay<'a> {
             let (key, row) = parse(&data)?;
             if row.is_invalid {
                 self.names.doomed.entry(key.oid).or_insert(self.position);
+            }
+            // An index build counts the rows, also of a table whose row this transaction has just written.
+            let own = self.pending.get_mut(&record.xid).into_iter().flat_map(|own| own.versions.iter_mut().rev());
+            if let Some(version) = own.take(RECENT_VERSIONS).find(|version| version.is_added && version.key == key) {
+                version.row.estimated_rows = row.estimated_rows;
             }
             // An uncommitted `TRUNCATE` has another file, and says nothing about the rows that it destroys.
             if let Some(known) = self.names.get(key).filter(|known| known.file == row.file).cloned() {

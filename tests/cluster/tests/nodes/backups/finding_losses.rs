@@ -21,7 +21,7 @@ async fn a_dropped_database_of_a_deleted_cluster_is_found_and_restored() -> anyh
         bed.sql("app", statement).await?;
     }
     let between = bed.insert(1).await?;
-    bed.sql("app", "alter table orders rename to old").await?;
+    bed.sql("app", "alter table orders rename to old; create index on old (id)").await?;
     bed.sql("app", "drop table old").await?;
     bed.insert(2).await?;
     bed.as_superuser(1, "drop database shop").await?;
@@ -42,7 +42,8 @@ async fn a_dropped_database_of_a_deleted_cluster_is_found_and_restored() -> anyh
         let listed = Vec::from_iter(objects.map(|object| format!("{} {}", object.kind, object.name()))).join(", ");
         ensure!(listed == expected && found.more == (options == "--limit 1"), "{options}: {found:?}");
     }
-    bed.expect_output("backup find app --table old", &["public.old (also named public.orders)", " 1500"]).await?;
+    bed.expect_output("backup find app --table old", &["public.old (also named public.orders)", " 1500", "~3480"])
+        .await?;
     bed.expect_refusal("backup find app --min-rows 9", "at least 10").await?;
     bed.expect_refusal("backup find app --since 1h --until 2h", "since before until").await?;
     bed.expect_refusal("backup find other", "no repository has backups").await?;
