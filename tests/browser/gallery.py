@@ -16,7 +16,7 @@ CLUSTER_PAGES = ["queries", "charts", "backups", "logs", "settings", "events", "
 FORMS = ["switchover", "restart", "backup", "restore", "drill"]
 PAGES = ["", "findings", "clusters", "hosts", "hosts/db1", "hosts/db1/drain", "backups", "events", "access"]
 FORMS += ["setting", "new-database", "new-role"]
-PAGES += ["clusters/_new", "access/new-token"]
+PAGES += ["clusters/billing/backups?table=", "clusters/_new", "access/new-token"]
 PAGES += ["clusters/billing", "clusters/orders", *(f"clusters/billing/{name}" for name in CLUSTER_PAGES + FORMS)]
 
 
