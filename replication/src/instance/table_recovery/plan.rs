@@ -35,8 +35,8 @@ const OF_OTHER_TABLES: &str = "SELECT DISTINCT i.type AS kind, i.identity AS nam
         ELSE format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s;', attrelid::regclass, attname, pg_get_expr(adbin, adrelid)) END AS sql,
       ARRAY[to_json(pg_identify_object_as_address('pg_class'::regclass, attrelid, 0))::text,
         to_json(pg_identify_object_as_address(classid, objid, objsubid))::text] AS addresses
-    FROM (SELECT class, id FROM taken UNION SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, typarray]) FROM taken JOIN pg_type t
-        ON id = CASE class WHEN 'pg_class'::regclass THEN typrelid WHEN t.tableoid THEN t.oid END) used
+    FROM (SELECT class, id FROM taken UNION SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, typarray]) FROM pg_type t
+        WHERE (t.tableoid, t.oid) IN (TABLE taken) OR ('pg_class'::regclass::oid, typrelid) IN (TABLE taken)) used
       JOIN pg_depend ON (refclassid, refobjid, deptype) = (class, id, 'n') LEFT JOIN pg_attrdef f ON (f.tableoid, f.oid) = (classid, objid)
       JOIN pg_attribute ON (attrelid, attnum) = (coalesce(adrelid, objid), coalesce(adnum, objsubid))
       JOIN pg_class c ON c.oid = attrelid AND relkind IN ('r', 'p') AND (f.oid IS NOT NULL OR classid = c.tableoid),
