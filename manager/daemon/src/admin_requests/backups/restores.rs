@@ -109,9 +109,14 @@ impl NodeBackend {
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, placement).refused.is_none()).await;
-        let mut new = self
-            .new_cluster(spec.clone(), placement)
-            .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
+        let mut new = self.new_cluster(spec.clone(), placement).map_err(|why| {
+            match self.with_lacking_software(why, &spec, placement) {
+                Rejected::Conflict { why } if recovers.is_some() => {
+                    refused(format!("a table recovery needs a node whose pool can take a temporary copy: {why}"))
+                }
+                other => other,
+            }
+        })?;
         if let Some(major) = old_major {
             self.ensure_format(MOVING, "a restore across an upgrade").await?;
             put_old_version_first(&record, &mut new, major)?;

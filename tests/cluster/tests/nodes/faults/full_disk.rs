@@ -259,7 +259,7 @@ fn a_full_pool_refuses_a_table_recovery_until_space_is_freed() -> anyhow::Result
             fallocate(&file, FallocateFlags::empty(), 0, space.f_bavail * space.f_frsize - LITTLE)?;
             bed.finding_on("app", 1, "on_full_pool").await?;
             let recover = "cluster recover app --table t --before-drop";
-            bed.expect_refusal(recover, "pool").await?;
+            bed.expect_refusal(recover, "without room").await?;
             ensure!(bed.client()?.clusters().await?.len() == 1, "a copy was left");
             file.set_len(0)?;
             let recovers = async || bed.run_command(recover).await.map_err(|error| format!("{error:#}"));
