@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The versions whose layouts are known.
 const MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
+/// Each may find the file of `pg_database`, then of a `pg_class`, then of the catalogs that it names.
+const REWINDS_MAX: u8 = 4;
 /// Kinds of records of [`DATABASE`].
 const CREATE_BY_FILE_COPY: u8 = 0x00;
 const CREATE_BY_WAL_LOG: u8 = 0x10;
@@ -65,6 +67,10 @@ pub struct Replay<'a> {
     catalogs: CatalogFiles,
     /// The backup's end, until it is reached.
     consistent_at: Option<Lsn>,
+    /// Files that the WAL has named only during the backup. Their earlier changes may have been passed over.
+    late: BTreeSet<Relation>,
+    /// Files in use that were late or unknown, with their catalogs.
+    missed: BTreeMap<Relation, u32>,
     pending: BTreeMap<u32, Pending>,
     /// The transactions in the WAL that have changed catalogs.
     committed: BTreeSet<u32>,
@@ -76,6 +82,8 @@ pub struct Replay<'a> {
     pub unsure_from: Option<Lsn>,
     /// Counts the changes of [`Self::moved_catalogs`].
     pub moves: u64,
+    /// When it grows, the replay needs the WAL from the beginning again. It has shown no commit yet.
+    pub rewinds: u8,
 }
 
 impl<'a> Replay<'a> {
@@ -93,10 +101,12 @@ impl<'a> Replay<'a> {
             None => Stored::in_backup(archive, start)?,
         };
         Ok(Self {
-            catalogs: stored.read_catalogs(major)?,
+            catalogs: stored.read_catalogs(major, &BTreeMap::new())?,
             stored,
             major,
             consistent_at: Some(start.end.lsn),
+            late: BTreeSet::new(),
+            missed: BTreeMap::new(),
             pending: BTreeMap::new(),
             committed: BTreeSet::new(),
             position: start.start,
@@ -104,6 +114,7 @@ impl<'a> Replay<'a> {
             templates: BTreeSet::new(),
             unsure_from: None,
             moves: 0,
+            rewinds: 0,
         })
     }
 
@@ -122,15 +133,18 @@ impl<'a> Replay<'a> {
     pub fn on_record(&mut self, record: &Kept, on_commit: OnCommit<'_>) -> Result<()> {
         if self.consistent_at.is_some_and(|end| end < record.end) {
             self.ensure_consistent()?;
+            if self.consistent_at.is_some() {
+                return Ok(());
+            }
         }
         self.position = record.begin;
-        let mut blocks = Vec::new();
+        let mut blocks = Vec::<Block>::new();
         let followed = match Parts::split(&record.bytes, &mut |block| blocks.push(block)) {
             Some(parts) if parts.manager == TRANSACTION => self.on_outcome(&parts, on_commit)?,
             Some(parts) => self.redo(&parts, &blocks),
             None => None,
         };
-        if followed.is_none() {
+        if followed.is_none() && blocks.first().is_none_or(|block| !self.late.contains(&block.relation)) {
             self.unsure_from.get_or_insert(record.begin);
         }
         Ok(())
@@ -138,9 +152,8 @@ impl<'a> Replay<'a> {
 
     /// Call it only at the backup's end or later.
     pub fn ensure_consistent(&mut self) -> Result<()> {
-        if self.consistent_at.take().is_none() {
-            return Ok(());
-        }
+        let Some(end) = self.consistent_at.take() else { return Ok(()) };
+        let (was_unsure, missed) = (self.unsure_from, self.missed.len());
         self.read_rows(0)?;
         let databases: Vec<_> = self.names.all(0, PG_DATABASE).map(|(key, row)| (key.oid, row.is_invalid)).collect();
         for (database, is_invalid) in databases {
@@ -149,6 +162,15 @@ impl<'a> Replay<'a> {
             } else {
                 self.read_rows(database)?;
             }
+        }
+        self.late.clear();
+        // A catalog was rewritten during the backup, so the backup's own pages did not name its file.
+        if self.missed.len() > missed && self.rewinds < REWINDS_MAX {
+            self.catalogs = self.stored.read_catalogs(self.major, &self.missed)?;
+            (self.names, self.consistent_at, self.unsure_from) = (Names::default(), Some(end), was_unsure);
+            self.pending.clear();
+            self.committed.clear();
+            self.rewinds += 1;
         }
         Ok(())
     }
@@ -167,7 +189,8 @@ impl<'a> Replay<'a> {
             used.push(relation);
             let held = self.catalogs.files.get(&relation);
             // `pg_inherits` is often empty, and then has no pages.
-            if held.is_none() && relation.file != PG_INHERITS {
+            if (held.is_none() && relation.file != PG_INHERITS) || self.late.contains(&relation) {
+                self.missed.extend((relation.file >= FIRST_USER_OID).then_some((relation, catalog)));
                 self.unsure_from.get_or_insert(self.position);
             }
             for tuple in held.into_iter().flat_map(File::tuples).filter(|tuple| tuple.xmin != NEVER) {
@@ -198,6 +221,7 @@ impl<'a> Replay<'a> {
     fn watch(&mut self, relation: Relation, catalog: u32) {
         self.catalogs.files.entry(relation).or_insert_with(|| {
             self.moves += 1;
+            self.late.extend(self.consistent_at.filter(|_| relation.file >= FIRST_USER_OID).map(|_| relation));
             File::new(catalog)
         });
     }
@@ -211,7 +235,7 @@ impl<'a> Replay<'a> {
                 let is_known = file < FIRST_USER_OID || self.catalogs.files.contains_key(&Relation { database, file });
                 self.catalogs.mapped.insert(database, file);
                 self.watch(Relation { database, file }, mapped_catalog(database));
-                is_known.then_some(())
+                (is_known || self.consistent_at.is_some()).then_some(())
             }
             // No transaction before the oldest running one commits any more. After a crash it has no abort either.
             STANDBY => {

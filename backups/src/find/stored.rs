@@ -70,7 +70,8 @@ impl<'a> Stored<'a> {
         Ok(self.held[&path].get(within as usize / 4).is_some_and(|byte| (byte >> (within % 4 * 2)) & 3 == COMMITTED))
     }
 
-    pub fn read_catalogs(&self, major: u16) -> Result<CatalogFiles> {
+    /// `known` has further files, with their catalogs.
+    pub fn read_catalogs(&self, major: u16, known: &BTreeMap<Relation, u32>) -> Result<CatalogFiles> {
         let database = |slice: &Slice| logged_relation(&format!("{}0", slice.path.strip_suffix(MAP_FILE)?));
         let maps: Vec<_> =
             self.index.slices.iter().filter_map(|slice| Some((database(slice)?.database, slice))).collect();
@@ -86,7 +87,7 @@ impl<'a> Stored<'a> {
         found.files = self.read_files(&mapped)?;
 
         // Dead rows count too: a rewrite may be under way.
-        let mut moved = BTreeMap::<Relation, u32>::new();
+        let mut moved = known.clone();
         for (relation, file) in found.files.iter().filter(|(_, file)| file.catalog == PG_CLASS) {
             let rows = file.tuples().filter_map(|tuple| Row::parse(relation.database, PG_CLASS, major, &tuple.data));
             moved.extend(rows.filter_map(|(key, row)| row.catalog_file(key)));

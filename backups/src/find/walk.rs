@@ -27,6 +27,17 @@ pub struct Walk<'a> {
 
 impl Walk<'_> {
     pub fn run(&self, replay: &mut Replay<'_>, on_commit: OnCommit<'_>) -> Result<()> {
+        loop {
+            let rewinds = replay.rewinds;
+            self.run_until_rewind(replay, on_commit)?;
+            if replay.rewinds == rewinds {
+                return Ok(());
+            }
+        }
+    }
+
+    fn run_until_rewind(&self, replay: &mut Replay<'_>, on_commit: OnCommit<'_>) -> Result<()> {
+        let rewinds = replay.rewinds;
         for steps in self.calc_steps().chunks(STEPS_AT_ONCE) {
             let (moved, moves) = (replay.moved_catalogs(), replay.moves);
             let read = each(steps, |(range, indexed)| self.read_step(range, *indexed, &moved))?;
@@ -47,6 +58,9 @@ impl Walk<'_> {
                     }
                     let Some(record) = records.pop_front() else { break };
                     replay.on_record(&record, on_commit)?;
+                    if replay.rewinds != rewinds {
+                        return Ok(());
+                    }
                     at = record.end;
                 }
             }
