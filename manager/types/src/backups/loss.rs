@@ -1,6 +1,6 @@
 //! Transactions that have destroyed data, as a search of a repository's WAL lists them.
 
-use super::{Moment, Restorable};
+use super::moment::{Moment, Restorable};
 use crate::{ClusterId, Lsn, Position, Timeline};
 use serde::{Deserialize, Serialize};
 use std::fmt;

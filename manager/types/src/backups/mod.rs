@@ -12,7 +12,7 @@ mod table_recovery;
 pub use credentials::Credentials;
 pub use location::{AccessKey, Location, Place, Service};
 pub use loss::{Loss, LossFilter, LossId, LossKind, Losses, LostObject, MANY_ROWS, NeededTables, ROWS_LEAST};
-pub use moment::Moment;
+pub use moment::{Moment, Restorable};
 pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};
 pub use recovery_key::RecoveryKey;
@@ -48,19 +48,6 @@ pub enum Target {
     Named(String),
     /// The restore stops at the end of this base backup.
     Backup(BackupId),
-}
-
-/// A range of time in which every moment can be restored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Restorable {
-    pub from: Moment,
-    pub until: Moment,
-}
-
-impl fmt::Display for Restorable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "from {} to {}", self.from, self.until)
-    }
 }
 
 /// The state of backups and restores that a node reports to the controller.

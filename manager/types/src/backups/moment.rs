@@ -51,3 +51,16 @@ impl fmt::Display for Moment {
         }
     }
 }
+
+/// A range of time in which every moment can be restored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Restorable {
+    pub from: Moment,
+    pub until: Moment,
+}
+
+impl fmt::Display for Restorable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "from {} to {}", self.from, self.until)
+    }
+}

@@ -52,6 +52,29 @@ async fn insist(bed: &Bed, line: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_comes_back_from_one_worker_to_another() -> anyhow::Result<()> {
+    let mut bed = Bed::found(Setup { nodes: 5, ..Setup::default() }, 3).await?;
+    insist(&bed, "node keepers --max 3").await?;
+    bed.join(4).await?;
+    bed.join(5).await?;
+    bed.wait_reachable(5).await?;
+    wait_for_keepers(&bed, 4, "n1 n2 n3", 2).await?;
+    std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
+    insist(&bed, "repository add near --url @/near --recovery-key-file @/key").await?;
+    for node in [1, 2, 3, 5] {
+        insist(&bed, &format!("node cordon n{node}")).await?;
+    }
+    bed.run_command("cluster create app --members 1 --repository near").await?;
+    bed.sql("app", "create table if not exists t as select 1 as id").await?;
+    bed.wait_protected("app").await?;
+    bed.sql("app", "drop table if exists t").await?;
+    insist(&bed, "node uncordon n5").await?;
+    insist(&bed, "node cordon n4").await?;
+    bed.run_command("cluster recover app --table t --before-drop --timeout 2m").await?;
+    bed.has_rows("app", "1").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_fail_over_without_foreign_secrets_and_restart_without_a_quorum() -> anyhow::Result<()> {
     let mut bed = Bed::found(Setup { nodes: 6, ..Setup::default() }, 4).await?;
     insist(&bed, "node cordon n4").await?;
