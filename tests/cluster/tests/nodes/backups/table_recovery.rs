@@ -115,6 +115,19 @@ async fn rare_tables_a_schema_and_a_database_come_back_under_other_names() -> an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rare_containers_get_a_table_back() -> anyhow::Result<()> {
+    if !crate::runtimes::can_run()? {
+        return Ok(());
+    }
+    let bed = Bed::with_backups(1, "", "--runtime container").await?;
+    bed.sql("app", SHOP).await?;
+    bed.sql("app", "drop table orders cascade").await?;
+    bed.run_command(&format!("{RECOVER} --timeout 2m")).await?;
+    bed.has_orders("orders").await?;
+    bed.wait_until_recovery_is_cleaned_up().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rare_refusals_leave_the_cluster_untouched() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
     bed.sql("app", "create extension citext; create table orders as select generate_series(1, 1000) id, ''::citext c")
