@@ -116,7 +116,17 @@ impl<'a> Search<'a> {
             let (found, complete) = self.run(&filter, LOSSES_BEFORE_DROP_MAX).await?;
             match newest_drop(&found.losses, &filter) {
                 Some((loss, object)) if complete.iter().any(|held| has_all_wal_after(held, loss)) => {
-                    return Ok((loss.id, object.clone(), found.warnings.clone()));
+                    let mut warnings = found.warnings.clone();
+                    let later = found.losses.first().filter(|newest| newest.id != loss.id);
+                    warnings.extend(later.and_then(|later| Some((later, later.objects.first()?))).map(
+                        |(later, it)| {
+                            format!(
+                                "the data is from before the drop at {}; to undo the later {} at {}, give --before {}",
+                                loss.at, it.kind, later.at, later.id
+                            )
+                        },
+                    ));
+                    return Ok((loss.id, object.clone(), warnings));
                 }
                 // An older table of the same name would come back without a word.
                 Some((loss, _)) => {

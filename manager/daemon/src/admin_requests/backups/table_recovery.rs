@@ -32,6 +32,14 @@ impl NodeBackend {
         let (record, cluster) = (self.consensus.record(), self.cluster(into)?);
         record.check_can_recover(&cluster)?;
         let (source, mut warnings) = (&cluster.spec.name, Vec::new());
+        let is_declared = cluster.spec.databases.contains_key(&wanted.database);
+        if is_declared && wanted.objects == Objects::Database && wanted.rename.is_none() {
+            return Err(refused(format!(
+                "the cluster's spec names database {}, so pgstead creates an empty one after a drop. Recover it with \
+                 --as, and then swap the two names with ALTER DATABASE ... RENAME in one transaction",
+                wanted.database
+            )));
+        }
         let target = match target {
             Some(target) => target,
             None => {

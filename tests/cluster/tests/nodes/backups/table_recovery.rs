@@ -79,9 +79,11 @@ async fn a_dropped_table_comes_back_and_overwrites_nothing() -> anyhow::Result<(
     bed.expect_output(RECOVER, &["it is back", "newest"]).await?;
     bed.has_orders("orders").await?;
     bed.has_rows("app", "1").await?;
-    bed.expect_refusal(RECOVER, "--as").await?;
     let next = bed.sql("app", "insert into orders (note) values ('new') returning id").await?;
     ensure!(next.parse::<u32>()? > 1000, "the sequence gave {next}");
+    bed.sql("app", "truncate orders").await?;
+    let refused = format!("{:#}", bed.run_command(RECOVER).await.err().context("the name is taken")?);
+    ensure!(refused.contains("--as") && refused.contains("to undo the later truncate"), "{refused}");
     bed.expect_output("operation list", &["recover tables"]).await?;
     bed.expect_output("events", &["the recovery of table public.orders of database app"]).await?;
     bed.wait_until_recovery_is_cleaned_up().await
@@ -134,6 +136,7 @@ async fn rare_refusals_leave_the_cluster_untouched() -> anyhow::Result<()> {
         .await?;
     let at = bed.insert(1).await?;
     bed.sql("app", "drop table orders; drop extension citext").await?;
+    bed.run_command("database create app ware").await?;
     for (options, why) in [
         ("", "has had no table recovery"),
         ("--cancel", "no table recovery is under way"),
@@ -145,6 +148,7 @@ async fn rare_refusals_leave_the_cluster_untouched() -> anyhow::Result<()> {
         (format!("--table ordres --at {at}").as_str(), "ordres"),
         ("--table orders --at 2001-01-01T00:00:00Z", "repository near"),
         ("--table orders --before-drop", "citext"),
+        ("--database ware --before-drop", "swap the two names"),
     ] {
         bed.expect_refusal(&format!("cluster recover app {options}"), why).await?;
     }
