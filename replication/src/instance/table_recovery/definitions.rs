@@ -60,6 +60,10 @@ enum Phase {
     Database,
 }
 
+fn is_public(entry: &Entry) -> bool {
+    entry.kind == "SCHEMA" && entry.tag == "public"
+}
+
 fn in_order(plan: &Plan) -> Vec<(Phase, usize)> {
     let (mut order, mut reached) = (Vec::new(), Phase::BeforeRows);
     for &at in &plan.taken {
@@ -129,8 +133,12 @@ impl Builder<'_> {
     pub async fn create_all(&mut self, copy: Session<'_>, progress: CloneProgress<'_>) -> Result {
         let (plan, cluster) = (self.plan, self.cluster);
         cluster.run("prepare the load", FUNCTIONS).await?;
+        let is_whole = plan.has("DATABASE");
+        if is_whole && !plan.entries.iter().any(is_public) {
+            cluster.run("prepare the load", "DROP SCHEMA public").await?;
+        }
         self.create_phases(Phase::Schemas, Phase::BeforeRows).await?;
-        if plan.taken.iter().any(|at| plan.entries[*at].kind == "DATABASE") {
+        if is_whole {
             let doing = "create the large objects";
             for statement in copy.run(doing, LARGE_OBJECTS).await? {
                 cluster.run(doing, &statement).await?;
@@ -160,7 +168,7 @@ impl Builder<'_> {
         progress(ROWS_PERCENT as u8);
         self.create_phases(Phase::AfterRows, Phase::GrantsOnTables).await?;
         // The last phases lock tables in use, so a refresh comes before them. But it must not see rows that a policy hides.
-        if plan.taken.iter().any(|at| plan.entries[*at].kind == "ROW SECURITY") {
+        if plan.has("ROW SECURITY") {
             self.create_phases(Phase::FromForeignKeys, Phase::Attach).await?;
             self.refresh_views().await?;
         } else {
@@ -205,6 +213,11 @@ impl Builder<'_> {
                     for statement in statements(&entry.sql) {
                         self.run_or_leave_out(what, &entry.tag, statement).await?;
                     }
+                }
+                // A new database has this schema. To drop and create it would add a loss to the cluster's WAL.
+                _ if is_public(entry) && plan.has("DATABASE") => {
+                    let give = format!("ALTER SCHEMA public OWNER TO {}", quote_identifier(&entry.owner));
+                    self.cluster.run(&doing, &give).await?;
                 }
                 // Its script may need what a restricted operation forbids, and a superuser has no rights to gain.
                 "EXTENSION" if self.is_superuser(&entry.owner).await? => {

@@ -157,7 +157,7 @@ async fn fill_database(
     let gone = || InstanceError::Source { why: format!("database {staging} is gone") };
     let inside = enter(into, staging).await?.ok_or_else(gone)?;
     let (cluster, doing) = (Session::Cluster(inside.client()), "load the database");
-    cluster.run(doing, &format!("BEGIN; {UNLOGGED}; DROP SCHEMA IF EXISTS public")).await?;
+    cluster.run(doing, &format!("BEGIN; {UNLOGGED}")).await?;
     Builder { plan, cluster, report }.create_all(copy, progress).await?;
     cluster.run(doing, "COMMIT").await.map(drop)
 }

@@ -101,6 +101,12 @@ pub(super) struct Plan {
     pub relations: Vec<Relation>,
 }
 
+impl Plan {
+    pub fn has(&self, kind: &str) -> bool {
+        self.taken.iter().any(|at| self.entries[*at].kind == kind)
+    }
+}
+
 pub(super) async fn make(
     copy: Session<'_>,
     cluster: Session<'_>,
@@ -214,7 +220,11 @@ pub(super) fn to_create(entry: &Entry) -> LeftOut {
     let sql = match entry.kind.as_str() {
         // Their definitions have passwords.
         "SUBSCRIPTION" | "USER MAPPING" => String::new(),
-        "TABLE" | "VIEW" | "MATERIALIZED VIEW" | "FUNCTION" | "PROCEDURE" | "TYPE" | "DOMAIN" | "PUBLICATION" => {
+        "MATERIALIZED VIEW" => {
+            let owner = quote_identifier(&entry.owner);
+            format!("{sql}\nALTER MATERIALIZED VIEW {name} OWNER TO {owner};\nREFRESH MATERIALIZED VIEW {name};")
+        }
+        "TABLE" | "VIEW" | "FUNCTION" | "PROCEDURE" | "TYPE" | "DOMAIN" | "PUBLICATION" => {
             format!("{sql}\nALTER {} {name} OWNER TO {};", entry.kind, quote_identifier(&entry.owner))
         }
         _ => sql.to_string(),

@@ -121,7 +121,8 @@ fn left_out(report: &RecoveryReport) -> Vec<&str> {
 #[tokio::test]
 async fn a_table_returns_with_its_types_and_the_reported_sql_completes_the_database() {
     let scene = Scene::new(
-        "CREATE TABLE shop.bills (n int DEFAULT nextval('shop.orders_number_seq') + 1, of_orders shop.orders[])",
+        "CREATE TABLE shop.bills (n int DEFAULT nextval('shop.orders_number_seq') + 1, of_orders shop.orders[]);
+        CREATE MATERIALIZED VIEW shop.total AS SELECT count(*) FROM shop.orders",
     )
     .await;
     let before = scene.dump("app").await;
@@ -135,12 +136,21 @@ async fn a_table_returns_with_its_types_and_the_reported_sql_completes_the_datab
     assert_eq!(report, planned.report);
     assert_eq!(
         left_out(&report),
-        ["view", "view", "table constraint", "publication relation", "table column", "default value"]
+        [
+            "view",
+            "view",
+            "materialized view",
+            "table constraint",
+            "publication relation",
+            "table column",
+            "default value"
+        ]
     );
     for one in &report.left_out {
         scene.run("ALTER DEFAULT PRIVILEGES FOR ROLE app REVOKE ALL ON TABLES FROM clerk; ALTER DEFAULT PRIVILEGES FOR ROLE app REVOKE ALL ON TYPES FROM clerk").await;
         scene.run(&one.sql).await;
     }
+    assert_eq!(scene.value("TABLE shop.total").await, "500");
     scene.assert_dump_is(&before).await;
 }
 
