@@ -271,7 +271,8 @@ async fn fall_back(
 /// Keeps the data directory of an earlier attempt if the restore can resume from it. Otherwise starts with an empty directory.
 async fn ensure_data_dir(instance: &AnyInstance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
     let is_on_snapshot = || matches!(Shortcut::find(&instance.config().data_dir), Ok(Some(Shortcut::Snapshot { .. })));
-    let resumes = match instance.take_over_restore().await? {
+    let was_begun = instance.take_over_restore().await?;
+    let resumes = match was_begun {
         // A snapshot is used only with WAL that can be replayed again.
         true if is_on_snapshot() => instance.awaits_replay().await,
         true if instance.awaits_replay().await => {
@@ -287,6 +288,9 @@ async fn ensure_data_dir(instance: &AnyInstance, from: &Restored, repository: &R
     if resumes {
         tracing::info!(member = %instance.config().incarnation.member, "the restore resumes");
         return Ok(());
+    }
+    if was_begun {
+        tracing::info!(member = %instance.config().incarnation.member, "the restore cannot resume where it was interrupted");
     }
     instance.discard_partial().await?;
     Ok(instance.begin_restore().await?)
