@@ -9,7 +9,7 @@ use crate::view::DataLossesView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::WallTime;
-use pgstead_types::backups::{LossFilter, Moment, ROWS_LEAST};
+use pgstead_types::backups::{LossFilter, Moment, ROWS_LEAST, TableName};
 use serde::Deserialize;
 
 const LIMIT_DEFAULT: usize = 50;
@@ -21,7 +21,7 @@ const NAME_BYTES_MAX: usize = 127;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct FindParams {
-    /// Only this table and its partitions, by any name that it has had: `name` or `schema.name`, not quoted.
+    /// Only this table and its partitions, by any name that it has had: `name` or `schema.name`. Case counts, and double quotes are optional.
     table: Option<String>,
     /// Only this schema.
     schema: Option<String>,
@@ -50,7 +50,7 @@ impl FindParams {
         }
         let mut names = [&self.table, &self.schema, &self.database].into_iter().flatten();
         if names.any(|name| !(1..=NAME_BYTES_MAX).contains(&name.len())) {
-            return Err("a name is empty or too long; expected a name as Postgres has it, without quotes".into());
+            return Err("a name is empty or too long; expected a name as Postgres stores it".into());
         }
         if self.rows_min.is_some_and(|rows| rows < ROWS_LEAST) {
             return Err(format!("the number of rows is too small; expected at least {ROWS_LEAST}"));
@@ -58,7 +58,13 @@ impl FindParams {
         if self.limit.is_some_and(|limit| !(1..=LIMIT_MAX).contains(&limit)) {
             return Err(format!("the limit is out of range; expected 1 to {LIMIT_MAX}"));
         }
-        let (database, schema, table) = (self.database.clone(), self.schema.clone(), self.table.clone());
+        // A table recovery takes and prints names with quotes.
+        let table = self.table.as_ref().map(|text| match text.parse::<TableName>() {
+            Ok(TableName { schema: Some(schema), name }) => format!("{schema}.{name}"),
+            Ok(TableName { schema: None, name }) => name,
+            Err(_) => text.clone(),
+        });
+        let (database, schema) = (self.database.clone(), self.schema.clone());
         Ok(LossFilter { database, schema, table, since, until, rows_min: self.rows_min })
     }
 }

@@ -172,10 +172,8 @@ pub enum BackupCommands {
         backup: Option<BackupId>,
     },
     /// Find the transactions that dropped, truncated or rewrote tables, or deleted or updated many rows
-    #[command(
-        after_help = "Names are given as Postgres stores them, without quotes. The cluster may have been deleted.\n\n\
-        Example:\n  pgstead backup find app --table orders --since 2h"
-    )]
+    #[command(after_help = "Names are case-sensitive. The cluster may have been deleted.\n\n\
+        Example:\n  pgstead backup find app --table orders --since 2h")]
     Find(FindArgs),
     /// Read all backups and all WAL, even of a deleted cluster, and report what is damaged
     Verify(ArchiveArgs),

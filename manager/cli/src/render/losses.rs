@@ -2,6 +2,7 @@
 
 use super::layout::table;
 use pgstead_api::view::{DataLossView, DataLossesView};
+use pgstead_types::backups::ROWS_LEAST;
 
 /// `DROP SCHEMA … CASCADE` can take thousands of tables. The JSON output has more of them.
 const OBJECTS_SHOWN: usize = 10;
@@ -14,7 +15,10 @@ pub fn losses(view: &DataLossesView, width: u16) -> String {
         (false, false) => format!("searched {}", ranges.join(", and ")),
     };
     if view.losses.is_empty() {
-        return format!("no losses found; {searched}");
+        return format!(
+            "no losses found; {searched}\nNames are case-sensitive. Dropped columns and changes of fewer than {ROWS_LEAST} \
+             rows are not listed; recover those with --at"
+        );
     }
     let head = ["loss", "committed", "xid", "kind", "database", "object", "rows"];
     format!("{}\n\n{searched}", table(&head, view.losses.iter().flat_map(rows).collect(), width))

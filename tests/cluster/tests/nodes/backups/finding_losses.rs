@@ -31,6 +31,7 @@ async fn a_dropped_database_of_a_deleted_cluster_is_found_and_restored() -> anyh
         ("", "drop database shop, drop table public.old, delete public.orders"),
         ("--table orders", "drop database shop, drop table public.old, delete public.orders"),
         ("--table public.old", "drop table public.old, delete public.orders"),
+        (r#"--table public."old""#, "drop table public.old, delete public.orders"),
         ("--database shop", "drop database shop"),
         ("--table t", ""),
         ("--limit 1", "drop database shop"),

@@ -314,6 +314,11 @@ async fn run_history(versions: &[Pinned], compression: &str, seed: u64, rounds: 
     let found = history.check_list().await?;
     let place = history.random.below(found.len() as u64) as usize;
     history.bed.run_command(&format!("cluster restore app copy --before {}", found[place].id)).await?;
+    // Just before COMMIT PREPARED, the transaction still holds its locks.
+    let copy = history.bed.superuser("copy", "app").await?;
+    for name in column(&copy, "select gid from pg_prepared_xacts").await? {
+        column(&copy, &format!("rollback prepared '{name}'")).await?;
+    }
     history.check_dump("copy", &history.expected[place].names, &history.expected[place]).await?;
     history.bed.run_command("cluster delete copy --now --yes").await?;
     // One loss from each part of the history.
