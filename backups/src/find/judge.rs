@@ -58,6 +58,10 @@ impl<'a> Judge<'a> {
             let Commit { xid, at, begin: before, .. } = *commit;
             let mut finding = Finding { xid, at, before, kind, key, rows, database: String::new(), names: Vec::new() };
             finding.database = names.label(finding.database_key());
+            // A table recovery loads a database under such a name, and drops it after a cancel.
+            if finding.database.starts_with("pgstead_link_") && finding.database.ends_with("_load") {
+                continue;
+            }
             finding.names = match kind {
                 LossKind::DropDatabase => {
                     finding.before = names.doomed.get(&key.oid).copied().unwrap_or_default();
