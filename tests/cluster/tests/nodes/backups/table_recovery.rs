@@ -136,7 +136,8 @@ async fn rare_refusals_leave_the_cluster_untouched() -> anyhow::Result<()> {
         .await?;
     let at = bed.insert(1).await?;
     bed.sql("app", "drop table orders; drop extension citext").await?;
-    bed.run_command("database create app ware").await?;
+    std::fs::write(bed.folder().join("spec.toml"), "[databases.ware]\n")?;
+    bed.run_command("cluster update app --file @/spec.toml").await?;
     for (options, why) in [
         ("", "has had no table recovery"),
         ("--cancel", "no table recovery is under way"),
