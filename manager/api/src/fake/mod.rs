@@ -154,7 +154,11 @@ impl Backend for Fake {
         let operation = OperationId::from_u128(1000 + self.record().operations.len() as u128);
         let held = self.record().clusters[&source].clone();
         let spec = ClusterSpec { name: asked.name, members: asked.members, ..held.spec.clone() };
-        let cluster = Box::new(new_cluster(id, operation, spec, 600));
+        let mut cluster = Box::new(new_cluster(id, operation, spec, 600));
+        // The ports follow from the id, which may be random.
+        if self.record().clusters.values().any(|other| other.ports == cluster.ports) {
+            cluster.ports = self.record().free_ports(&cluster.spec)?;
+        }
         let (member, snapshot) = match asked.of {
             ForkOf::Member(member) => (member, SnapshotId::from_u128(940)),
             ForkOf::Snapshot(_, snapshot) => (snapshot.member, snapshot.id),
