@@ -32,9 +32,14 @@ fn commands_in(text: &str) -> Vec<String> {
 
 /// The first word that is neither a subcommand where one must stand, nor an option of its command. Values are not checked.
 fn unknown_word<'a>(root: &Command, line: &'a str) -> Option<&'a str> {
-    let mut command = root;
+    let (mut command, mut in_quotes) = (root, false);
     let is_end = |word: &&str| ["#", "|", ">", "<", "&&", "--", "="].contains(word);
     for word in line.split_whitespace().take_while(|word| !is_end(word)) {
+        let continues_value = in_quotes;
+        in_quotes ^= word.matches('\'').count() % 2 == 1;
+        if continues_value {
+            continue;
+        }
         if let Some(option) = word.strip_prefix("--").filter(|option| !option.contains('{')) {
             let option = option.split('=').next();
             if !command.get_arguments().any(|argument| {
@@ -58,6 +63,7 @@ fn every_command_that_a_message_or_the_manual_names_exists() {
     root.build();
     assert_eq!(unknown_word(&root, "cluster failover {name} --force"), Some("--force"));
     assert_eq!(unknown_word(&root, "cluster reboot app"), Some("reboot"));
+    assert_eq!(unknown_word(&root, "cluster update app --set 'a=b --inner c' --outer"), Some("--outer"));
 
     let (repository, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), Vec::new());
     for part in ["manager", "backups", "drills", "images", "replication", "volumes", "docs", "README.md"] {
