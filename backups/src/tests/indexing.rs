@@ -95,7 +95,8 @@ fn an_index_that_cannot_be_stored_does_not_stop_the_sender() {
     let (from, to) = (world.end(), world.commit(4));
     while sender.send(to).unwrap().is_some() {}
     sender.store_index();
-    assert_eq!(index_of(&world), [Indexed { from, to, timeline: world.chain.timeline }]);
+    // The first timeline's object was stored before the fault.
+    assert_eq!(index_of(&world)[1..], [Indexed { from, to, timeline: world.chain.timeline }]);
 }
 
 #[test]
@@ -111,11 +112,11 @@ fn the_index_goes_with_its_wal() {
     send_with_index(&world);
     let now = world.pass(48 * HOUR_S);
     let (catalog, index) = (world.catalog(), index_of(&world));
-    assert_eq!(index.len(), 2);
+    let [of_first_timeline, old, new] = index[..] else { panic!("{index:?}") };
 
     let unneeded = calc_unneeded(&catalog, &BackupSchedule::default(), RecoveryWindow(Duration::from_hours(1)), now);
-    assert!(unneeded.contains(&index[0].name()) && !unneeded.contains(&index[1].name()), "{unneeded:?}");
+    assert_eq!([of_first_timeline, old, new].map(|one| unneeded.contains(&one.name())), [true, true, false]);
     let removal = plan_removal(&catalog, &Selection::Named(BTreeSet::from([first.id]))).unwrap();
     crate::remove(&world.archive, &catalog, &removal, &crate::Progress::default()).unwrap();
-    assert_eq!(index_of(&world), index[1..]);
+    assert_eq!(index_of(&world), [new]);
 }
