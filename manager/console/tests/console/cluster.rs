@@ -97,12 +97,12 @@ async fn a_failover_is_told_step_by_step() {
 
 #[tokio::test]
 async fn sessions_behind_a_lock_are_shown_beside_the_health() {
-    let began = pgstead_types::Tick::now();
+    let began = Tick::now();
     let page = read(&Browser::admin(&invent(5, 6, FleetState::Healthy)).await, "").await;
     assert_says(between(&page, "of-cluster", "</div>"), &["Healthy 3 sessions blocked"]);
     assert_says(&page, &["orders takes writes. Sessions wait for a lock.", "ago. Session 4711 blocks 3"]);
     // The invented statement is 47 s old, and ages while the test runs.
-    let oldest_s = 48 + pgstead_types::Tick::now().since(began).as_secs();
+    let oldest_s = 48 + Tick::now().since(began).as_secs();
     let said = words(&page);
     assert!((47..=oldest_s).any(|age_s| said.contains(&format!("statement began {age_s} s ago."))), "{said}");
 }
