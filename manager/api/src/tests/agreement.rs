@@ -76,6 +76,7 @@ const TIED: &[&str] = &[
     "recoverTables.backup",
     "recoverTables.before_drop",
     "recoverTables.before_transaction",
+    "recoverTables.schema",
     "recoverTables.transaction",
     "addRepository.virtual_hosted",
     "previewRepository.virtual_hosted",
