@@ -88,8 +88,11 @@ async fn data_without_checksums_and_with_a_folded_tablespace_is_rewound_from_a_l
     let cluster = Cluster::new();
     let new = cluster.member(2).await;
     let old = cluster.leader(1, &[&new], 1).await;
-    old.admin().await.batch_execute("CREATE TABLESPACE fast LOCATION ''").await.unwrap();
-    old.admin().await.batch_execute("GRANT CREATE ON TABLESPACE fast TO PUBLIC").await.unwrap();
+    let superuser = old.admin().await;
+    // The standby is copied afterwards, so nothing could acknowledge these commits yet.
+    superuser.batch_execute("SET synchronous_commit = local").await.unwrap();
+    superuser.batch_execute("CREATE TABLESPACE fast LOCATION ''").await.unwrap();
+    superuser.batch_execute("GRANT CREATE ON TABLESPACE fast TO PUBLIC").await.unwrap();
     cluster.join(&old, &new, 1).await;
     let app = old.app().await.unwrap();
     app.batch_execute("CREATE TABLE rows TABLESPACE fast AS SELECT 1 AS id").await.unwrap();
