@@ -39,6 +39,7 @@ mod long {
         let (old, servers) = (Old { bed: &bed, servers: &under.servers }, &under.servers);
         let stops = Vec::from_iter(under.patronis.iter().map(|patroni| format!("kill {}", patroni.0.id())));
         let stop = |index: usize| ["--stop-source", stops[index].as_str()];
+        old.until_ready(2).await?;
         let (inodes, before) = (old.inodes()?, sizes(old).await?);
 
         let began = Tick::now();

@@ -50,6 +50,15 @@ impl Old<'_> {
         Ok(said.stdout)
     }
 
+    /// Returns the plan, once it has no obstacle. A new standby of Patroni may interrupt its stream, and an earlier adoption ends late.
+    async fn until_ready(self, index: usize) -> anyhow::Result<String> {
+        let plan = async || match self.command(index, &["--dry-run"], "").await {
+            Ok(said) if said.succeeded() => Ok(said.stdout),
+            other => Err(format!("{other:?}")),
+        };
+        self.bed.wait_for("the adoption has no obstacle", SOON, plan).await
+    }
+
     async fn is_refused(self, index: usize, options: &[&str], text: &str) -> anyhow::Result<()> {
         let said = self.command(index, options, "").await?;
         ensure!(said.code == Some(4) && said.stderr.contains(text), "expected {text:?} in {said:?}");

@@ -25,7 +25,7 @@ mod slow {
         let (inodes, of_old) = (old.inodes()?, old.writers().await?);
         let mut stops = Vec::from_iter(patronis.iter().map(|patroni| format!("kill {}", patroni.0.id())));
 
-        let plan = old.succeeds(2, &["--dry-run"]).await?;
+        let plan = old.until_ready(2).await?;
         ensure!(plan.contains("127.0.0.0/8") && plan.contains("this host has a standby"), "{plan}");
         for point in ["joined", "stopped", "fenced", "handed_over"] {
             old.is_killed(2, &["--stop-source", &stops[2]], point).await?;

@@ -112,11 +112,7 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
     ensure!(old.inodes()? == inodes);
     old.has_every_row([of_old]).await?;
 
-    let has_no_obstacle = async || match old.command(2, &["--dry-run"], "").await {
-        Ok(said) if said.succeeded() => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    bed.wait_for("the first adoption has left the old primary", SOON, has_no_obstacle).await?;
+    old.until_ready(2).await?;
 
     // A standby that is promoted while it is being stopped has commits of its own.
     let promote =
