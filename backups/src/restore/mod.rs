@@ -47,7 +47,7 @@ pub fn restore(archive: &Archive, backup: BackupId, stop: Position, into: &Path,
 pub struct Limits {
     /// The pages of other tables need not be fetched.
     pub only: Option<NeededTables>,
-    /// The space that the restore may take, if nobody has checked that before.
+    /// The space that the restore may take. `None` if the controller has already checked the pool's free space.
     pub room: Option<Bytes>,
 }
 

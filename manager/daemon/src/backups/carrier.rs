@@ -49,7 +49,7 @@ impl Recovery {
     }
 }
 
-/// Makes the login match this node's record, whoever asks. It exists only while the recovery runs.
+/// Creates or drops the Postgres role that loads a table recovery. This node's record decides which, not the requesting node.
 pub async fn answer(nodes: Nodes, instances: Instances, asked: Recovery) -> Result<Login, Declined> {
     let work = async move {
         let record = nodes.consensus.record();

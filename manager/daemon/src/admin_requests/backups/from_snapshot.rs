@@ -1,4 +1,5 @@
-//! Chooses a snapshot for a restore to begin with. The choice goes by clocks; the snapshot's node checks its WAL.
+//! Chooses the snapshot from which a restore starts. The controller compares only timestamps, so the snapshot's node must check that the
+//! snapshot's WAL ends before the restore target.
 
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::backups::detached_threads::in_time;
@@ -12,7 +13,7 @@ use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
 use std::collections::BTreeSet;
 
 impl NodeBackend {
-    /// If a snapshot lies between the backup and the target, places the new cluster anew, with its first member on that node.
+    /// If a snapshot was taken between the base backup and the target, repeats the placement with the first member on the snapshot's node.
     pub(super) async fn start_at_snapshot(&self, new: &mut NewCluster, restored: &mut Restored) {
         let mut found = self.usable_snapshots(&new.spec, restored);
         if found.is_empty() {

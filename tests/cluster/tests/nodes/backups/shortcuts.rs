@@ -146,7 +146,7 @@ async fn a_table_that_was_left_out_never_comes_back_empty() -> anyhow::Result<()
     bed.as_superuser_in(1, ("app", "model"), fill).await?;
     bed.take_backup().await?;
 
-    // The child cannot come back without its parent, which nobody has asked for.
+    // The command names only the child table, but inheritance makes the recovery load its parent too.
     bed.sql("app", "drop table parent cascade").await?;
     bed.run_command("cluster recover app --table child --before-drop").await?;
     ensure!(bed.sql("app", "select count(*) from parent").await? == "1001");
