@@ -37,9 +37,9 @@ pub struct Policy {
     pub drain_deadline: Duration,
     /// How long a switchover waits for the new leader to admit clients before it is recorded as finished.
     pub open_patience: Duration,
-    /// How long a planned change waits for a running gateway's first answer. No client waits meanwhile.
+    /// How long a planned change waits for a running gateway's first answer, and for its listeners to log in on the new leader.
     pub gateway_patience: Duration,
-    /// How long gateways hold sessions for open transactions, for a late gateway, or for listeners.
+    /// How long gateways hold sessions for open transactions, or for a late gateway.
     pub parking_patience: Duration,
     /// How long sessions run freely after a hold that did not end in the leader's stop.
     pub parking_pause: Duration,

@@ -24,9 +24,8 @@ use std::time::Duration;
 /// The newest version of `Routes` that this gateway understands.
 pub const ROUTES_VERSION_MAX: u32 = 1;
 
-/// The longest holds by a phase whose routes stay as they are, because the controller or the daemon has died.
-const PARKING_MAX: Duration = Duration::from_secs(2);
-const LISTENERS_FIRST_MAX: Duration = Duration::from_secs(1);
+/// The longest hold by a phase whose routes stay as they are, because the controller or the daemon has died.
+const PHASE_HOLD_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Default)]
 pub struct RouteTable {
@@ -298,8 +297,7 @@ impl Cluster {
     /// When the present phase stops holding clients. The time may have passed. `None` if the phase holds no clients of a leader.
     pub fn hold_ends(&self) -> Option<Tick> {
         match self.route.sessions.change.as_ref()?.leader? {
-            LeaderPhase::Parking => Some(self.phase_began + PARKING_MAX),
-            LeaderPhase::ListenersFirst => Some(self.phase_began + LISTENERS_FIRST_MAX),
+            LeaderPhase::Parking | LeaderPhase::ListenersFirst => Some(self.phase_began + PHASE_HOLD_MAX),
             LeaderPhase::Announced | LeaderPhase::Draining => None,
         }
     }

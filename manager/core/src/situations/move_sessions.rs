@@ -83,7 +83,7 @@ pub(crate) fn await_listeners(
     memory: &mut Memory,
 ) -> Option<Plan> {
     let step = memory.sessions.step.filter(|step| step.leader == Some(LeaderPhase::ListenersFirst))?;
-    let until = *memory.sessions.opened.get_or_insert(observed.now) + policy.parking_patience;
+    let until = *memory.sessions.opened.get_or_insert(observed.now) + policy.gateway_patience;
     let answers = answers(cluster, observed, policy, step.number);
     let is_done = answers.sessions.listeners == 0 && answers.missing.is_empty();
     let text = "the new leader takes the sessions with LISTEN before all others";

@@ -127,7 +127,9 @@ fn listeners_go_first_for_a_bounded_time() {
         world
     };
     let ends = Some(ClusterChange::EndSwitchover { failure: None });
-    assert_eq!(next(&mut opened().later(Policy::default().parking_patience)), ends);
+    // A login on a busy host takes longer than a parking may.
+    assert_eq!(next(&mut opened().later(Policy::default().parking_patience)), None);
+    assert_eq!(next(&mut opened().later(Policy::default().gateway_patience)), ends);
     let mut world = opened();
     answer(&mut world, &NAMES, IDLE);
     assert_eq!(next(&mut world), ends);

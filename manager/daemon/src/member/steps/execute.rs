@@ -27,7 +27,8 @@ const STOP_TIME: Duration = Duration::from_secs(8);
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(500);
 
 /// How long the old leader of a switchover waits for listeners to fetch their last notifications. Ending a backend drops those.
-const LISTENERS_WAIT: Duration = Duration::from_millis(100);
+/// It exceeds the 200 ms that a listener waits for sessions with temporary objects. A client of the members' port makes it pass in full.
+const LISTENERS_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {

@@ -122,6 +122,7 @@ async fn sessions_on_both_ports_live_through_a_switchover_and_a_rolling_restart(
 
 mod long {
     use super::*;
+    use pgstead_cluster_tests::Process;
     use rustix::process::Signal;
 
     #[derive(Clone, Copy, Debug)]
@@ -135,6 +136,22 @@ mod long {
     fn is_in(bed: &Bed, phase: &str) -> bool {
         let saved = bed.nodes().iter().map(|node| std::fs::read_to_string(node.data_dir().join("gateway/routes.json")));
         saved.flatten().any(|routes| routes.contains(&format!("\"leader\":\"{phase}\"")))
+    }
+
+    /// Whether the phase is seen within 5 s.
+    async fn sees(bed: &Bed, phase: &str) -> bool {
+        let (mut pace, until) = (tokio::time::interval(Duration::from_millis(1)), Tick::now() + Duration::from_secs(5));
+        while Tick::now() < until {
+            pace.tick().await;
+            if is_in(bed, phase) {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn gateway_of(bed: &Bed, number: usize) -> anyhow::Result<Process> {
+        bed.processes(number).into_iter().find(|process| process.role() == "gateway").context("no gateway")
     }
 
     /// Kills the victim in one switchover. Returns false if the phase has passed unseen.
@@ -151,15 +168,9 @@ mod long {
             Victim::DaemonOfLeader => bed.leader_node("app").await?,
             Victim::Gateway => 1,
         };
-        let gateway =
-            bed.processes(number).into_iter().find(|process| process.role() == "gateway").context("no gateway")?;
+        let gateway = gateway_of(bed, number)?;
         let operation = client.switchover("app", &Default::default(), None).await?.operation;
-        let (mut pace, until) = (tokio::time::interval(Duration::from_millis(1)), Tick::now() + Duration::from_secs(5));
-        let mut is_seen = false;
-        while !is_seen && Tick::now() < until {
-            pace.tick().await;
-            is_seen = is_in(bed, phase);
-        }
+        let is_seen = sees(bed, phase).await;
         match victim {
             _ if !is_seen => {}
             Victim::Gateway => ensure!(gateway.signal(Signal::KILL)),
@@ -201,5 +212,36 @@ mod long {
             }
         }
         bed.nothing_is_lost(writers).await.map(drop)
+    }
+
+    /// The stall stands for a host that gives the gateway no processor for a while.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs a quiet machine, because the stall uses up most of each wait"]
+    async fn a_listener_outlives_a_switchover_in_which_its_gateway_stalls() -> anyhow::Result<()> {
+        let bed = Bed::with_cluster(3).await?;
+        let (write, _) = ports(&bed).await?;
+        let (listener, mut payloads) = write.connect_listening().await?;
+        listener.batch_execute("listen numbers").await?;
+        let notifier = Repeating::start(session(&write.beginning_with(1)).await?, NOTIFY).await?;
+        let gateway = gateway_of(&bed, 1)?;
+        for (phase, stall_ms) in [("listeners_first", 600), ("draining", 250)] {
+            let stall = async {
+                ensure!(sees(&bed, phase).await, "the phase {phase} was never seen");
+                ensure!(gateway.signal(Signal::STOP));
+                tokio::time::sleep(Duration::from_millis(stall_ms)).await;
+                ensure!(gateway.signal(Signal::CONT));
+                Ok(())
+            };
+            let (switched, stalled) = tokio::join!(bed.pgstead(&["cluster", "switchover", "app"]), stall);
+            switched?.output()?;
+            stalled?;
+            listener.batch_execute("select").await.with_context(|| format!("after a stall in {phase}"))?;
+            bed.wait_healthy("app", SOON).await?;
+        }
+        for number in 0..notifier.stop().await? {
+            let payload = tokio::time::timeout(SOON, payloads.recv()).await?.context("the listener has ended")??;
+            ensure!(payload == number.to_string(), "notification {payload} for {number}");
+        }
+        Ok(())
     }
 }
