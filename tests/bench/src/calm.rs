@@ -2,7 +2,7 @@
 //! benchmark.
 
 use anyhow::{Context, bail, ensure};
-use pgstead_api::view::Phase;
+use pgstead_api::view::Health;
 use pgstead_cluster_tests::{Testbed, postgres_bin, run};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
@@ -26,7 +26,7 @@ struct Report {
     transactions_per_second: f64,
     changes_of_leader: u64,
     changes_of_controller: u64,
-    /// How many polls of the cluster's state failed or found no confirmed leader. `last_complaint` has the reason for the latest of them.
+    /// How many polls of the cluster's state failed or found it other than healthy. `last_complaint` has the latest reason.
     unhealthy_looks: u64,
     looks: u64,
     last_complaint: Option<String>,
@@ -99,7 +99,7 @@ async fn bench(minutes: u64) -> anyhow::Result<()> {
         looks += 1;
         let client = bed.client()?;
         match client.cluster(CLUSTER).await {
-            Ok(view) if view.phase == Phase::Confirmed => {}
+            Ok(view) if view.health == Health::Healthy => {}
             Ok(view) => {
                 unhealthy_looks += 1;
                 last_complaint = Some(view.why);
