@@ -15,6 +15,9 @@ use pgstead_types::{BackupId, Bytes, Lsn, Position, Timeline};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// How the name of a list begins whose objects are being deleted now, without the day of grace.
+pub(crate) const REMOVAL_LIST: &str = "going/now-";
+
 /// Names of objects at some time: those that retention will delete, or those that a verification has found damaged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Noted {
@@ -366,6 +369,14 @@ impl Catalog {
 
     fn is_damaged(&self, name: &str) -> bool {
         self.verified.as_ref().is_some_and(|verified| verified.names.contains(name))
+    }
+
+    /// Whether a running or interrupted removal has listed something that this backup needs.
+    pub(crate) fn is_being_removed(&self, backup: &Manifest) -> bool {
+        let mut needed = BTreeSet::from([Manifest::name(backup.id)]);
+        needed.extend(backup.contents.packs.keys().map(|pack| pack.name()));
+        needed.extend(self.wal_for(backup, backup.end.lsn).iter().flatten().map(|span| span.piece.name()));
+        self.going.iter().any(|(name, list)| name.starts_with(REMOVAL_LIST) && !list.names.is_disjoint(&needed))
     }
 
     pub(crate) fn is_going(&self, name: &str) -> bool {

@@ -1,19 +1,20 @@
-//! Deletes backups at once, because a person asks for it. It writes nothing, so it works on a full store.
+//! Deletes backups at once, because a person asks for it. It also works on a full store.
 //!
 //! A backup that is being taken meanwhile builds on the newest one. If that one is removed, `publish` refuses the new backup, or the
 //! next listing shows it as flawed. It never counts as good.
 
 use crate::base_format::manifest::Manifest;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Noted, REMOVAL_LIST};
 use crate::error::{Error, Result};
-use crate::repository::Archive;
+use crate::repository::{Archive, json};
 use crate::retention::{Dated, backups_among, calc_unneeded, check_merged, has_new_marks, unreadable};
 use crate::wal::index::Indexed;
 use crate::wal::piece::{Piece, calc_runs};
 use crate::work::{Progress, each};
 use pgstead_types::backups::{BackupSchedule, Moment, RecoveryWindow, Restorable};
-use pgstead_types::{BackupId, Bytes};
+use pgstead_types::{BackupId, Bytes, WallTime};
 use std::collections::BTreeSet;
+use uuid::Uuid;
 
 #[derive(Clone, Debug)]
 pub enum Selection {
@@ -65,14 +66,35 @@ pub fn remove(archive: &Archive, catalog: &Catalog, removal: &Removal, progress:
     archive.repository.check_writable()?;
     let kept = calc_without(catalog, &removal.names);
     check_merged(archive, &kept, removal.names.iter())?;
+    // The list must come before the look for marks. `keep` says why.
+    let list = format!("{REMOVAL_LIST}{}", Uuid::now_v7());
+    let noted = Noted { at: WallTime::now().into(), names: removal.names.clone() };
+    let is_listed = archive.put(&list, &json(&noted)).is_ok();
     if has_new_marks(archive, catalog)? {
+        archive.delete(&list)?;
         return Err(Error::Refused("a backup has been kept meanwhile, so nothing was deleted; try again".into()));
     }
     progress.begin(removal.size);
-    // Manifests go last. After an interruption they still name what is left, and the same command finishes the work.
     let (manifests, others): (Vec<_>, Vec<_>) = removal.names.iter().partition(|name| name.starts_with("backups/"));
-    for names in [others, manifests] {
-        each(&names, |name| archive.delete(name).and_then(|()| progress.add(catalog.objects[*name])))?;
+    let delete = |names: &[&String]| {
+        each(names, |name| archive.delete(name).and_then(|()| progress.add(catalog.objects[*name]))).map(drop)
+    };
+    if is_listed {
+        // Manifests go last. After an interruption they still name what is left, and the same command finishes the work.
+        delete(&others)?;
+        delete(&manifests)?;
+    } else {
+        // A full store takes no list. Only a missing manifest can then stop `keep`, as it does during retention.
+        delete(&manifests)?;
+        if has_new_marks(archive, catalog)? {
+            return Err(Error::Refused(
+                "a backup has been kept meanwhile, so the removal has stopped; `pgstead backup list` shows what is left".into(),
+            ));
+        }
+        delete(&others)?;
+    }
+    if let Err(error) = archive.delete(&list) {
+        tracing::warn!(cluster = %archive.cluster, %error, "cannot delete the list of a removal; retention will do that");
     }
     Ok(())
 }

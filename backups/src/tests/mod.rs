@@ -9,6 +9,7 @@ mod filling;
 mod following;
 mod format;
 mod indexing;
+mod keep_races;
 mod keeping;
 mod key_copies;
 mod lost_pages;

@@ -19,7 +19,7 @@ pub async fn change(
     how_long: Keep,
 ) -> Result<ArchiveView, Rejected> {
     let (repository, Source { archive, catalog, .. }) = find(backups, source, only, id).await?;
-    // A removal deletes manifests last, so `keep` could not tell that one has begun.
+    // `keep` would notice a removal by itself, but might leave its mark on a backup that is half deleted.
     let turn = backups.removal_turn.clone().try_lock_owned();
     let turn =
         turn.map_err(|_| refused("backups are being removed or kept right now; try again when that has ended"))?;
