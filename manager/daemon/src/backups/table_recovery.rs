@@ -95,16 +95,10 @@ impl Carrying<'_> {
         let (into, epoch) = self.log_in().await?;
         let mut order = LoadOrder { wanted, into, dry_run: true };
         (self.say)("reading the definitions".into());
-        // The objects are written twice: as files, and as WAL. If the whole copy would fit, they need not be measured first.
-        let lack = |size: Bytes| room.filter(|free| free.0 / 2 < size.0);
-        if dry_run || self.copy.restored.as_ref().is_some_and(|from| lack(from.room()).is_some()) {
+        // If the whole copy would fit, the objects need not be measured first.
+        if dry_run || self.copy.restored.as_ref().is_some_and(|from| lack_of_room(from.room(), room).is_some()) {
             let mut report = self.in_epoch(epoch, self.instance.load_objects(&order, &|_| {})).await?.report;
-            let needed = Bytes(report.size.0.saturating_mul(2));
-            report.obstacles.extend(lack(report.size).map(|free| {
-                format!(
-                    "the load needs {needed} with its WAL, and a member's pool can spare only {free}; make room first"
-                )
-            }));
+            report.obstacles.extend(lack_of_room(report.size, room));
             if dry_run || !report.obstacles.is_empty() {
                 self.end(report).await;
                 return Ok(());
@@ -186,5 +180,30 @@ impl Carrying<'_> {
             }
             tokio::time::sleep(AGAIN).await;
         }
+    }
+}
+
+/// The obstacle for objects that do not fit. They are written twice: as files, and as WAL.
+fn lack_of_room(size: Bytes, room: Option<Bytes>) -> Option<String> {
+    let needed = Bytes(size.0.saturating_mul(2));
+    let free = room.filter(|free| *free < needed)?;
+    Some(format!("the load needs {needed} with its WAL, and a member's pool can spare only {free}; make room first"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, lack_of_room};
+
+    #[test]
+    fn a_load_needs_room_for_the_objects_and_their_wal() {
+        let size = Bytes(1 << 30);
+        assert_eq!(
+            lack_of_room(size, Some(Bytes(3 << 29))).unwrap(),
+            "the load needs 2.0 GiB with its WAL, and a member's pool can spare only 1.5 GiB; make room first"
+        );
+        assert!(lack_of_room(size, Some(Bytes((2 << 30) - 1))).is_some());
+        assert!(lack_of_room(Bytes(u64::MAX), Some(size)).is_some());
+        assert_eq!(lack_of_room(size, Some(Bytes(2 << 30))), None);
+        assert_eq!(lack_of_room(size, None), None);
     }
 }
