@@ -64,12 +64,12 @@ fn record((manager, info): (u8, u8), xid: u32, block: Option<(u32, &[u8])>, main
 }
 
 /// A table is truncated, and then dropped by a prepared transaction. A database is created and dropped.
-fn history() -> Vec<Vec<u8>> {
+fn history(database: &str) -> Vec<Vec<u8>> {
     let tuple = |row: &[u8]| [&[0, 0, 0, 0, 24, 0][..], row].concat();
     let emptied = class_row("orders", 20_001);
     // The new tuple has the first 88 and the last 48 bytes of the old one.
     let update = [&[88, 0, 48, 0][..], &tuple(&emptied[88..92])].concat();
-    let (database, map) = (tuple(&class_row("shop", 0)), words(&[5, 1663, 16, 0x0059_2717, 1, PG_CLASS, PG_CLASS]));
+    let (database, map) = (tuple(&class_row(database, 0)), words(&[5, 1663, 16, 0x0059_2717, 1, PG_CLASS, PG_CLASS]));
     let commit = |xid| record((TRANSACTION, COMMIT | 0x80), xid, None, &words(&[0, 0, 8, 0]));
     vec![
         record((XLOG, 0xb0), 0, Some((PG_DATABASE, &image_with(&[&words(&[5])[..], &[0; 100]].concat()))), &[]),
@@ -115,13 +115,13 @@ fn no_record_makes_a_search_panic() {
         let losses = judge.take_losses(world.archive.cluster, &world.chain, Lsn(0), 10);
         Vec::from_iter(losses.iter().map(|loss| (loss.xid, loss.objects[0].kind, loss.before().lsn.0)))
     };
-    let intact = search(&history());
+    let intact = search(&history("shop"));
     assert_eq!(
         intact,
         [(11, LossKind::DropDatabase, 114), (8, LossKind::DropTable, 110), (7, LossKind::Truncate, 104)]
     );
     let differs = |seed: &u64| {
-        let (mut records, mut random) = (history(), Random(seed << 32));
+        let (mut records, mut random) = (history("shop"), Random(seed << 32));
         let place = random.below(records.len());
         mutate(&mut records[place], &mut random);
         search(&records) != intact
@@ -130,8 +130,24 @@ fn no_record_makes_a_search_panic() {
 }
 
 #[test]
+fn the_database_in_which_a_recovery_loads_is_no_loss() {
+    let (mut world, filter) = (World::new(), LossFilter::default());
+    let (mut start, catalog) = (world.backup().unwrap(), world.catalog());
+    start.end.lsn = Lsn(102);
+    for (database, is_listed) in [("shop_load", true), ("pgstead_link_0123abcd_admin_load", false)] {
+        let mut judge = Judge::new(&filter);
+        let mut replay = Replay::begin(&world.archive, &catalog, &start).unwrap();
+        for record in &extract(&history(database)).records {
+            replay.on_record(record, &mut |names, commit| judge.on_commit(names, commit)).unwrap();
+        }
+        let losses = judge.take_losses(world.archive.cluster, &world.chain, Lsn(0), 10);
+        assert_eq!(losses[0].objects[0].kind, if is_listed { LossKind::DropDatabase } else { LossKind::DropTable });
+    }
+}
+
+#[test]
 fn an_extract_is_read_as_it_was_written_and_no_bytes_make_the_reader_panic() {
-    let (written, mut bytes) = (extract(&history()), Vec::new());
+    let (written, mut bytes) = (extract(&history("shop")), Vec::new());
     written.write(&mut bytes);
     assert_eq!(Extract::read(&mut Fields(&bytes)), Some(written));
     assert!((0..bytes.len()).all(|length| Extract::read(&mut Fields(&bytes[..length])).is_none()));
