@@ -3,6 +3,7 @@
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_types::OperationId;
+use pgstead_types::backups::LossFilter;
 use rustix::process::Signal;
 
 const SHOP: &str = "create table orders (id serial primary key, note text not null check (note <> '')); \
@@ -179,6 +180,38 @@ async fn rare_refusals_leave_the_cluster_untouched() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rare_holes_in_the_wal_never_pass_an_older_drop_off_as_the_last() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(1, "", "").await?;
+    // The waits put each drop, and the row, into another piece of WAL.
+    for rows in [1000, 5] {
+        bed.sql("app", &format!("create table orders as select generate_series(1, {rows}) id")).await?;
+        bed.sql("app", "drop table orders").await?;
+        bed.wait_protected("app").await?;
+    }
+    bed.insert(1).await?;
+    bed.wait_protected("app").await?;
+    let found = bed.client()?.losses("app", None, &LossFilter::default(), 10).await?.losses;
+    let [last, older] = &found[..] else { anyhow::bail!("expected two drops, found {found:?}") };
+
+    // A piece's name begins with its end.
+    let wal = bed.folder().join(format!("near/clusters/{}/wal", bed.client()?.cluster("app").await?.id));
+    let behind = wal.join(format!("{:016X}", last.id.0.lsn.0 + 1));
+    let pieces = std::fs::read_dir(&wal)?.flatten().map(|entry| entry.path());
+    let piece = pieces.filter(|path| *path > behind).min().context("no piece has the last drop")?;
+    let advice = format!("if that is the right one, give --before {}", older.id);
+    std::fs::write(&piece, b"damaged")?;
+    bed.expect_refusal(RECOVER, &advice).await?;
+    std::fs::remove_file(&piece)?;
+    bed.expect_refusal(RECOVER, &advice).await?;
+    ensure!(bed.client()?.clusters().await?.len() == 1, "a copy was made");
+    bed.lacks_orders().await?;
+    bed.has_rows("app", "1").await?;
+
+    bed.run_command(&format!("cluster recover app --table orders --before {}", older.id)).await?;
+    bed.has_orders("orders").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rare_cancels_leave_nothing_and_a_pause_holds_no_recovery_back() -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "").await?;
     bed.sql("app", GATED).await?;
@@ -205,8 +238,11 @@ async fn rare_deaths_of_daemons_and_leaders_bring_the_table_back_once() -> anyho
     bed.sql("app", GATED).await?;
     bed.sql("app", "drop table orders").await?;
 
-    // The controller and the copy's daemon die during the load.
     let (holder, operation, node) = bed.hold_recovery().await?;
+    let roles = bed.run_command("role list app --output json").await?;
+    ensure!(roles.contains("\"app\"") && !roles.contains("pgstead_link"), "the load's login is listed: {roles}");
+
+    // The controller and the copy's daemon die during the load.
     let controller = bed.client()?.status().await?.controller.context("there is a controller")?.name;
     let controller = bed.nodes().iter().find(|node| node.name == controller).context("it is one of ours")?.number;
     for node in std::collections::BTreeSet::from([controller, node]) {
