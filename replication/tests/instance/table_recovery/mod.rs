@@ -22,7 +22,8 @@ impl Scene {
         let mut config = (*live.instance.config()).clone();
         config.links.insert(Carrier::sql_name(operation));
         live.instance.set_config(config);
-        live.settings(&[("max_prepared_transactions", "2")]);
+        // Only the copy could run a subscription.
+        live.settings(&[("max_prepared_transactions", "2"), ("max_logical_replication_workers", "0")]);
         if let Ok(major) = std::env::var("PGSTEAD_TEST_MAJOR") {
             for member in [&live, &copy] {
                 let (bin_dir, major) = (newer_postgres(), major.parse().unwrap());
@@ -280,4 +281,29 @@ async fn a_definition_runs_with_only_its_owners_rights() {
         scene.value("SELECT string_agg(DISTINCT who, ' ') || (count(*) >= 5) FROM shop.calls").await,
         "app origintrue"
     );
+}
+
+#[tokio::test]
+async fn the_copy_reaches_neither_a_publisher_nor_a_foreign_server() {
+    let outside = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    outside.set_nonblocking(true).unwrap();
+    let port = outside.local_addr().unwrap().port();
+    let more = format!(
+        "CREATE SUBSCRIPTION news CONNECTION 'host=127.0.0.1 port={port}' PUBLICATION news WITH (connect = false);
+        ALTER SUBSCRIPTION news ENABLE; CREATE EXTENSION postgres_fdw;
+        CREATE SERVER outside FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}');
+        CREATE USER MAPPING FOR PUBLIC SERVER outside; GRANT USAGE ON FOREIGN SERVER outside TO app;
+        SET ROLE app; CREATE FOREIGN TABLE shop.far (n int) SERVER outside"
+    );
+    let scene = Scene::new(&more).await;
+    scene.run("DROP FOREIGN TABLE shop.far").await;
+    scene.recover(tables(&["far"]), None).await;
+    assert_eq!(outside.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+
+    // A query of the recovered table does reach the listener.
+    let outside = tokio::net::TcpListener::from_std(outside).unwrap();
+    tokio::select! {
+        accepted = outside.accept() => assert!(accepted.is_ok()),
+        () = scene.run("TABLE shop.far") => panic!("the query has read no foreign server"),
+    }
 }
