@@ -138,6 +138,11 @@ try-ansible: ## Install, repeat and upgrade with the Ansible role on three hosts
 	@scripts/setup.sh package postgres ansible
 	@scripts/try-ansible.sh
 
+.PHONY: try-readme
+try-readme: ## Run the README's commands for an installation on one host with systemd in namespaces, as root
+	@scripts/setup.sh package postgres
+	@scripts/try-readme.sh
+
 .PHONY: docker
 docker: ## Build the image without a registry, start docker/compose.yaml and drill it, as root
 	@scripts/setup.sh docker
