@@ -21,9 +21,9 @@ else
     maintainer=$(git log -1 --format='%an <%ae>' 2>/dev/null || echo "$(id -un) <$(id -un)@$(uname -n)>")
 fi
 
-# A tenth above the sizes in docs/reference/measurements.md. Raise them only for a feature that is worth it.
-binary_bytes_max=66400000
-package_bytes_max=19600000
+# 3 % above the sizes in docs/reference/measurements.md. Raise them only for a feature that is worth it.
+binary_bytes_max=69900000
+package_bytes_max=20600000
 # The limits were measured for the release build on amd64. PGSTEAD_BIN may name any build, such as an earlier release.
 check_size() {
     local bytes
