@@ -75,6 +75,16 @@ fn has_real_delay(verdict: &Value, nearest_ms: u64) -> bool {
     commits_take_at_least(verdict, nearest_ms) || matches!(has_root(), Ok(false))
 }
 
+/// Drops the later points. With durability `available`, commits cross no line while the other site is lost.
+fn before_fault(verdict: &Value) -> Value {
+    let timeline = &verdict["timeline"];
+    let (from_ms, step_ms) = (timeline["faults"][0]["from_ms"].as_u64(), timeline["step_ms"].as_u64());
+    let count = from_ms.zip(step_ms).and_then(|(from_ms, step_ms)| from_ms.checked_div(step_ms)).unwrap_or(0);
+    let points = timeline["points"].as_array().into_iter().flatten();
+    let points: Vec<_> = points.zip(0..count).map(|(point, _)| point).collect();
+    serde_json::json!({ "timeline": { "points": points } })
+}
+
 /// The cut lasts until every client has written, and the one beyond the cut line can only do so through the third region.
 fn takes_detour(verdict: &Value) -> bool {
     println!("the longest gap of one region's client: {:?} ms", measured(verdict, "client_gap"));
@@ -114,7 +124,7 @@ library! {
     control_plane_lost: |verdict| verdict["findings"]["no_quorum"].is_string(),
     zone_lost: loses_two_hosts,
     region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
-    site_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
+    site_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(&before_fault(verdict), 80),
     line_cut: |verdict| takes_detour(verdict) && has_real_delay(verdict, 40),
     region_flapping: leaves_home_once,
     address_moves: |verdict| verdict["timeline"]["faults"][0]["nodes"] != verdict["timeline"]["faults"][1]["nodes"],
