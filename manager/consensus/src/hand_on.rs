@@ -121,7 +121,9 @@ impl<R: AsyncRuntime> Consensus<R> {
         if let Some(snapshot) = snapshot {
             self.ask(me, RaftCall::Snapshot { ballot, snapshot }, limit).await?;
         }
-        let reply = self.ask(me, RaftCall::Append { ballot, previous, entries, committed: None }, limit).await?;
+        let reply = self
+            .ask(me, RaftCall::Append { ballot, previous, entries, committed: None, leader_has_flushed: false }, limit)
+            .await?;
         if reply != RaftReply::Append(AppendReply::Success) || !membership.voter_ids().any(|voter| voter == me) {
             return None;
         }

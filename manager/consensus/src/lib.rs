@@ -6,6 +6,7 @@
 //! Everything is generic over openraft's `AsyncRuntime`, so the daemon (tokio and files) and the simulation (virtual time and memory) run
 //! the same code.
 
+mod append_stream;
 mod hand_on;
 mod leadership;
 mod membership;

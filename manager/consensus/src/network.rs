@@ -3,21 +3,24 @@
 //! A message names its deployment, sender and receiver. A node refuses a message for another node, which can arrive after an address was
 //! reassigned.
 
+use crate::append_stream::{self, Answers, Sent};
 use crate::pre_votes::PreVotes;
 use crate::sealed::{HandedOn, Seal, WitnessCall};
 use crate::snapshot_chunks::{self, SnapshotChunk};
 use crate::store::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
-use crate::store::{AddressBook, Flush, snapshot_bytes};
+use crate::store::{AddressBook, Flush, Flushed, snapshot_bytes};
 use crate::timing::Timing;
 use crate::type_config::{LogId, RaftAddress, Snapshot, TypeConfig, Vote};
+use futures::Stream;
 use futures::future::{BoxFuture, Either, select};
+use futures::stream::BoxStream;
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout as RaftTimeout, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pgstead_types::record::Record;
@@ -26,6 +29,10 @@ use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// From this round trip on, the leader syncs entries before it sends them. The follower then needs no second message to apply them.
+/// On a shorter line, that message costs less than two syncs in a row.
+const FAR: Duration = Duration::from_millis(10);
 
 /// A call from one node to another.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -48,6 +55,9 @@ pub enum RaftCall {
         previous: Option<LogPosition>,
         entries: Vec<StoredEntry>,
         committed: Option<LogPosition>,
+        /// The leader has these entries on its own disk. Older nodes neither send nor read it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        leader_has_flushed: bool,
     },
     Vote {
         ballot: Ballot,
@@ -132,6 +142,11 @@ pub trait Transport: Send + Sync + 'static {
         rpc: RaftRpc,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>>;
+
+    /// The measured round trip to a peer, or zero. No safety rests on it.
+    fn round_trip(&self, _to: NodeId) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Gives the seal for a peer that is the witness.
@@ -159,10 +174,12 @@ pub(crate) struct NetworkFactory {
     pub addresses: AddressBook,
     pub timing: Timing,
     pub flush: Flush,
+    pub flushed: Flushed,
     pub pre_votes: PreVotes,
     pub seal_for: SealFor,
 }
 
+#[derive(Clone)]
 pub(crate) struct Connection {
     deployment: DeploymentId,
     recovery: Option<RecoveryId>,
@@ -172,6 +189,7 @@ pub(crate) struct Connection {
     addresses: AddressBook,
     timing: Timing,
     flush: Flush,
+    flushed: Flushed,
     pre_votes: PreVotes,
     seal_for: SealFor,
 }
@@ -192,6 +210,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
             addresses: self.addresses.clone(),
             timing: self.timing,
             flush: self.flush,
+            flushed: self.flushed.clone(),
             pre_votes: self.pre_votes.clone(),
             seal_for: self.seal_for.clone(),
         }
@@ -230,6 +249,39 @@ impl Connection {
         }
     }
 
+    async fn append<R: AsyncRuntime>(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig<R>>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
+        let limit = match rpc.entries.is_empty() {
+            true => self.answer_limit(&option),
+            false => option.soft_ttl().max(self.timing.append_limit()),
+        };
+        let (last, round_trip) = (rpc.entries.last().map(|entry| entry.log_id), self.transport.round_trip(self.to));
+        let leader_has_flushed = match last.filter(|_| round_trip >= FAR) {
+            // A longer wait would cost more than it saves. It also lets two followers commit without a leader whose disk hangs.
+            Some(last) => R::timeout(round_trip / 2, self.flushed.reach(last.into())).await.is_ok(),
+            None => false,
+        };
+        let call = RaftCall::Append {
+            ballot: rpc.vote.into(),
+            previous: rpc.prev_log_id.map(Into::into),
+            entries: rpc.entries.iter().map(StoredEntry::from).collect(),
+            committed: rpc.leader_commit.map(Into::into),
+            leader_has_flushed,
+        };
+        match self.call::<R>(RPCTypes::AppendEntries, call, limit).await? {
+            RaftReply::Append(reply) => Ok(match reply {
+                AppendReply::Success => AppendEntriesResponse::Success,
+                AppendReply::Partial(upto) => AppendEntriesResponse::PartialSuccess(upto.map(Into::into)),
+                AppendReply::Conflict => AppendEntriesResponse::Conflict,
+                AppendReply::HigherVote(ballot) => AppendEntriesResponse::HigherVote(ballot.into()),
+            }),
+            other => Err(unexpected::<R>("append", &other)),
+        }
+    }
+
     async fn send_snapshot<R: AsyncRuntime>(
         &self,
         ballot: Ballot,
@@ -242,7 +294,13 @@ impl Connection {
             return self.call::<R>(action, RaftCall::Snapshot { ballot, snapshot: stored }, limit).await;
         }
         // Raft retries several times a second for a node that is down. A heartbeat finds that out before the record is encoded.
-        let heartbeat = RaftCall::Append { ballot, previous: None, entries: Vec::new(), committed: None };
+        let heartbeat = RaftCall::Append {
+            ballot,
+            previous: None,
+            entries: Vec::new(),
+            committed: None,
+            leader_has_flushed: false,
+        };
         if let RaftReply::Append(AppendReply::HigherVote(ballot)) = self.call::<R>(action, heartbeat, limit).await? {
             return Ok(RaftReply::Snapshot { ballot });
         }
@@ -295,25 +353,33 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         rpc: AppendEntriesRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        let limit = match rpc.entries.is_empty() {
-            true => self.answer_limit(&option),
-            false => option.soft_ttl().max(self.timing.append_limit()),
+        self.append::<R>(rpc, option).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<
+            BoxStream<'s, Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>,
+            RPCError<TypeConfig<R>>,
+        >,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
+    {
+        let connection = self.clone();
+        let send = move |rpc: AppendEntriesRequest<TypeConfig<R>>| -> Sent<R> {
+            let (connection, option) = (connection.clone(), option.clone());
+            Box::pin(async move { connection.append::<R>(rpc, option).await })
         };
-        let call = RaftCall::Append {
-            ballot: rpc.vote.into(),
-            previous: rpc.prev_log_id.map(Into::into),
-            entries: rpc.entries.iter().map(StoredEntry::from).collect(),
-            committed: rpc.leader_commit.map(Into::into),
-        };
-        match self.call::<R>(RPCTypes::AppendEntries, call, limit).await? {
-            RaftReply::Append(reply) => Ok(match reply {
-                AppendReply::Success => AppendEntriesResponse::Success,
-                AppendReply::Partial(upto) => AppendEntriesResponse::PartialSuccess(upto.map(Into::into)),
-                AppendReply::Conflict => AppendEntriesResponse::Conflict,
-                AppendReply::HigherVote(ballot) => AppendEntriesResponse::HigherVote(ballot.into()),
-            }),
-            other => Err(unexpected::<R>("append", &other)),
-        }
+        let answers: Answers<R> = append_stream::answers::<R>(input, send);
+        Box::pin(async move {
+            let answers: BoxStream<'s, _> = answers;
+            Ok(answers)
+        })
     }
 
     async fn vote(

@@ -250,7 +250,8 @@ impl<R: AsyncRuntime> Consensus<R> {
     async fn answer(&self, running: &RunningRaft<R>, call: RaftCall) -> Result<RaftReply, Fatal<TypeConfig<R>>> {
         let raft = &running.raft;
         Ok(match call {
-            RaftCall::Append { ballot, previous, entries, committed } => {
+            RaftCall::Append { ballot, previous, entries, committed, leader_has_flushed } => {
+                let on_both_disks = entries.last().map(|entry| entry.at).filter(|_| leader_has_flushed);
                 let request = AppendEntriesRequest {
                     vote: ballot.into(),
                     prev_log_id: previous.map(Into::into),
@@ -266,6 +267,10 @@ impl<R: AsyncRuntime> Consensus<R> {
                 if !matches!(reply, AppendReply::HigherVote(_)) {
                     let mut heard = self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner);
                     *heard = Some(<R::Instant as Instant>::now());
+                }
+                // openraft answers with a success only after the sync.
+                if let Some(last) = on_both_disks.filter(|_| reply == AppendReply::Success) {
+                    running.commit_with_leader(self.inner.node, ballot, last).await?;
                 }
                 RaftReply::Append(reply)
             }

@@ -5,7 +5,7 @@ use crate::network::{NetworkFactory, Transport};
 use crate::pre_votes::PreVotes;
 use crate::published::Published;
 use crate::sealed::Seal;
-use crate::store::envelope::LogPosition;
+use crate::store::envelope::{Ballot, LogPosition};
 use crate::store::state_machine::StateMachine;
 use crate::store::writer::Writer;
 use crate::store::{AddressBook, Flush, Store, StoreAt, StoreError, chain};
@@ -13,7 +13,8 @@ use crate::timing::{Timing, pace_heartbeats};
 use crate::type_config::TypeConfig;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::async_runtime::{Oneshot, OneshotSender};
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::AppendEntriesRequest;
 use openraft::{AsyncRuntime, Raft, SnapshotPolicy};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId};
 use std::sync::Arc;
@@ -84,6 +85,7 @@ impl<R: AsyncRuntime> RunningRaft<R> {
             addresses: addresses.clone(),
             timing,
             flush,
+            flushed: log.flushed.clone(),
             pre_votes: pre_votes.clone(),
             seal_for: Arc::new(move |peer: NodeId| Seal::of(&record.get(), peer)),
         };
@@ -118,6 +120,39 @@ impl<R: AsyncRuntime> RunningRaft<R> {
     /// A candidate votes for itself, so it must have the erased log back first.
     pub fn may_stand(&self) -> bool {
         self.applied() >= self.erased
+    }
+
+    /// Applies the entries up to `last`, which this follower and its leader both have on disk, if the two are a majority. Every later
+    /// leader then has them. As for any commit in Raft, `last` must be of the leader's own term, and accepted in that term.
+    pub async fn commit_with_leader(
+        &self,
+        me: NodeId,
+        ballot: Ballot,
+        last: LogPosition,
+    ) -> Result<(), Fatal<TypeConfig<R>>> {
+        if last.term != ballot.term || me == ballot.node {
+            return Ok(());
+        }
+        let are_majority = self.raft.with_raft_state(move |state| {
+            let (effective, committed) = (state.membership_state.effective(), state.membership_state.committed());
+            match effective.get_joint_config().as_slice() {
+                [voters] if effective.log_id() == committed.log_id() => {
+                    voters.len() <= 3 && voters.contains(&me) && voters.contains(&ballot.node)
+                }
+                _ => false,
+            }
+        });
+        if are_majority.await? {
+            let last = Some(last.into());
+            let request = AppendEntriesRequest {
+                vote: ballot.into(),
+                prev_log_id: last,
+                entries: Vec::new(),
+                leader_commit: last,
+            };
+            self.raft.append_entries(request).await.map_err(RaftError::unwrap_fatal)?;
+        }
+        Ok(())
     }
 
     pub async fn stop(&self) {

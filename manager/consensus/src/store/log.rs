@@ -2,7 +2,8 @@
 //! them), so that reading never waits for the disk and an entry is readable before its sync.
 
 use super::disk::{Contents, Write};
-use super::envelope::StoredEntry;
+use super::envelope::{LogPosition, StoredEntry};
+use super::flushed::Flushed;
 use super::writer::Writer;
 use super::{AddressBook, StoreError};
 use crate::type_config::{Entry, LogId, Payload, TypeConfig, Vote};
@@ -28,6 +29,7 @@ pub(crate) struct LogStore<R> {
     live: Arc<Mutex<Live>>,
     writer: Arc<Writer>,
     addresses: AddressBook,
+    pub flushed: Flushed,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -55,7 +57,13 @@ impl<R: AsyncRuntime> LogStore<R> {
             purged: contents.purged.map(Into::into),
             entries,
         };
-        Ok(Self { live: Arc::new(Mutex::new(live)), writer, addresses, runtime: PhantomData })
+        Ok(Self {
+            live: Arc::new(Mutex::new(live)),
+            writer,
+            addresses,
+            flushed: Flushed::default(),
+            runtime: PhantomData,
+        })
     }
 
     async fn write_and_wait(&self, write: Write) -> io::Result<()> {
@@ -134,9 +142,15 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore<R> {
                 self.addresses.note_all(membership);
             }
         }
+        let (last, on_disk) = (entries.last().map(|entry| LogPosition::from(entry.log_id)), self.flushed.clone());
         let stored = entries.iter().map(StoredEntry::from).collect();
         lock(&self.live).entries.extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
-        self.writer.submit(Write::Append(stored), move |result| flushed.io_completed(result.map_err(Into::into)));
+        self.writer.submit(Write::Append(stored), move |result| {
+            if let Some(last) = last.filter(|_| result.is_ok()) {
+                on_disk.note(last);
+            }
+            flushed.io_completed(result.map_err(Into::into));
+        });
         Ok(())
     }
 

@@ -10,6 +10,7 @@ mod console_format_tests;
 pub(crate) mod disk;
 pub(crate) mod envelope;
 mod error;
+mod flushed;
 pub(crate) mod log;
 #[cfg(test)]
 mod released_snapshots;
@@ -21,6 +22,7 @@ pub(crate) use addresses::AddressBook;
 pub use disk::StoreAt;
 pub use error::StoreError;
 pub(crate) use error::chain;
+pub(crate) use flushed::Flushed;
 pub use writer::Flush;
 
 use log::LogStore;

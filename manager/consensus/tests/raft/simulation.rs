@@ -58,10 +58,12 @@ async fn leader_of(nodes: &[Node]) -> Node {
 }
 
 fn run(seed: u64) -> Vec<String> {
+    // With a long line, followers apply entries before the leader does.
+    let delay = Duration::from_millis(if seed.is_multiple_of(2) { 3 } else { 20 });
     let course = Course::default();
     let noted = course.clone();
     SimRuntime::with_seed(seed).block_on(async move {
-        let wire = Wire::<SimRuntime>::new(Duration::from_millis(3));
+        let wire = Wire::<SimRuntime>::new(delay);
         let mut media: Vec<Medium> = (0..3).map(|_| Medium::default()).collect();
         let mut nodes = Vec::new();
         for n in 1..=3 {
@@ -222,6 +224,48 @@ fn voters_300_ms_apart_stay_calm_and_elect_without_a_split_vote() {
         let (passed, terms) = silent_leader(seed, default_timing(), Duration::from_millis(300));
         assert_eq!(terms, 1, "seed {seed}: after {passed:?}");
     }
+}
+
+/// The leader of voters that are 100 ms apart makes two changes in a row. Returns after how many halves of a round trip a follower has
+/// applied both, and the leader has.
+fn two_changes(voters: u128) -> (u128, u128) {
+    SimRuntime::with_seed(1).block_on(async move {
+        let half = Duration::from_millis(50);
+        let wire = Wire::<SimRuntime>::with_delays(half, half);
+        let mut nodes = Vec::new();
+        for n in 1..=voters {
+            let options = OpenOptions { timing: default_timing(), ..at(n, &wire, &Medium::default()) };
+            nodes.push(open(&wire, options).await.unwrap());
+        }
+        nodes[0].initialize(address(1)).await.unwrap();
+        let leader = leader_of(&nodes[..1]).await;
+        leader.propose(found(), LIMIT).await.unwrap().unwrap();
+        for n in 2..=voters {
+            leader.add_learner(id(n), address(n), LIMIT).await.unwrap();
+        }
+        leader.change_voters((1..=voters).map(id).collect(), LIMIT).await.unwrap();
+        SimRuntime::sleep(Duration::from_secs(2)).await;
+        let begun = <SimRuntime as AsyncRuntime>::Instant::now();
+        let halves = || (<SimRuntime as AsyncRuntime>::Instant::now() - begun).as_millis() / half.as_millis();
+        let applies = async {
+            nodes[1].watch_record().wait_until(|record| record.join_tokens.len() == 2).await.unwrap();
+            halves()
+        };
+        let proposes = async {
+            for n in 1..=2 {
+                leader.propose(token(n), LIMIT).await.unwrap().unwrap();
+                SimRuntime::sleep(Duration::from_millis(1)).await;
+            }
+            halves()
+        };
+        futures::future::join(applies, proposes).await
+    })
+}
+
+#[test]
+fn a_change_takes_one_round_trip_and_only_one_of_three_voters_applies_it_before_the_leader() {
+    assert_eq!(two_changes(3), (3, 4));
+    assert_eq!(two_changes(4), (5, 4), "two of four voters are no majority");
 }
 
 #[test]

@@ -28,6 +28,10 @@ fn failed(why: impl ToString) -> TransportError {
 }
 
 impl Transport for RaftTransport {
+    fn round_trip(&self, to: NodeId) -> Duration {
+        self.peers.round_trips().to(to).unwrap_or_default()
+    }
+
     fn call(
         &self,
         to: NodeId,

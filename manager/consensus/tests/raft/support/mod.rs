@@ -67,6 +67,10 @@ impl<R: AsyncRuntime> Wire<R> {
 pub struct Plug<R: AsyncRuntime>(pub Arc<Wire<R>>);
 
 impl<R: AsyncRuntime> Transport for Plug<R> {
+    fn round_trip(&self, _: NodeId) -> Duration {
+        self.0.delay + self.0.answer_delay
+    }
+
     fn call(
         &self,
         to: NodeId,

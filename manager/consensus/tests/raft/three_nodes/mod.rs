@@ -390,7 +390,7 @@ async fn an_entry_of_a_newer_version_stops_the_voter_that_cannot_read_it() {
     let entry = r#"{"term":5,"index":0,"version":1,"kind":"reticulate","body":{}}"#;
     let entries = vec![serde_json::from_str(entry).unwrap()];
     let ballot = Ballot { term: 5, node: id(2), granted_by_quorum: true };
-    let call = RaftCall::Append { ballot, previous: None, entries, committed: None };
+    let call = RaftCall::Append { ballot, previous: None, entries, committed: None, leader_has_flushed: false };
     let reply =
         node.handle(RaftRpc { deployment: support::DEPLOYMENT, recovery: None, from: id(2), to: id(3), call }).await;
     let RaftReply::Refused { why } = reply else { panic!("answered {reply:?}") };
@@ -431,7 +431,7 @@ async fn a_survivor_goes_on_alone_when_most_voters_are_lost_and_the_lost_ones_ar
     // One that was believed lost comes back with its old store, and its word counts for nothing.
     world.start(1).await;
     let ballot = Ballot { term: 999, node: id(1), granted_by_quorum: true };
-    let call = RaftCall::Append { ballot, previous: None, entries: vec![], committed: None };
+    let call = RaftCall::Append { ballot, previous: None, entries: vec![], committed: None, leader_has_flushed: false };
     let old = RaftRpc { deployment: support::DEPLOYMENT, recovery: None, from: id(1), to: id(3), call };
     let RaftReply::Refused { why } = alone.handle(old).await else { panic!("the old group was heard") };
     assert!(why.contains("--join"), "{why}");
