@@ -112,6 +112,15 @@ pub fn children_of(parent: i32) -> io::Result<Vec<Stat>> {
     Ok(all()?.into_iter().filter(|stat| stat.parent == parent).collect())
 }
 
+/// The children of a process's main thread. The list may miss one while another exits, so it proves nothing. Only a kernel without
+/// `CONFIG_PROC_CHILDREN` makes this read all of `/proc`.
+pub fn child_pids(pid: i32) -> Vec<i32> {
+    match fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")) {
+        Ok(text) => text.split_ascii_whitespace().filter_map(|child| child.parse().ok()).collect(),
+        Err(_) => children_of(pid).into_iter().flatten().map(|child| child.pid).collect(),
+    }
+}
+
 /// Lists all descendants of `ancestor` in one pass over `/proc`. A pass can miss a process that is being forked, so an empty result does
 /// not prove that none exists.
 pub fn descendants_of(ancestor: i32) -> io::Result<Vec<Stat>> {

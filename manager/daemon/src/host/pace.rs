@@ -5,6 +5,17 @@ use std::time::Duration;
 
 /// Sleeps until the clock reaches the next multiple of `period`, so for `period` at most.
 pub async fn next_beat(period: Duration) {
+    tokio::time::sleep(calc_next_beat(period)).await;
+}
+
+/// The time until the next multiple of `period`.
+pub fn calc_next_beat(period: Duration) -> Duration {
     let passed_ns = u128::from(Tick::now().as_nanos()) % period.as_nanos().max(1);
-    tokio::time::sleep(period.saturating_sub(Duration::from_nanos(passed_ns as u64))).await;
+    period.saturating_sub(Duration::from_nanos(passed_ns as u64))
+}
+
+/// The time until the multiple of `period` that is nearest to one `period` from now, for a measurement that needs time for a rate.
+pub fn calc_nearest_beat(period: Duration) -> Duration {
+    let next = calc_next_beat(period);
+    if next < period / 2 { next + period } else { next }
 }

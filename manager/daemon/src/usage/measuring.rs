@@ -84,7 +84,7 @@ impl Measuring {
             if let Some(round) = round {
                 self.publish(&self.consensus.record(), &round, &mut peaks);
             }
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(crate::host::pace::calc_nearest_beat(PERIOD)).await;
         }
     }
 

@@ -6,17 +6,9 @@ use pgstead_replication::proc::{self, ProcessId};
 use pgstead_types::Bytes;
 use std::collections::BTreeMap;
 
-/// The children of a process's main thread. Only a kernel without `CONFIG_PROC_CHILDREN` makes this read all of `/proc`.
-fn children_of(pid: i32) -> Vec<i32> {
-    match read(format!("/proc/{pid}/task/{pid}/children")) {
-        Some(text) => text.split_ascii_whitespace().filter_map(|child| child.parse().ok()).collect(),
-        None => proc::children_of(pid).into_iter().flatten().map(|child| child.pid).collect(),
-    }
-}
-
 /// The guard's oldest child.
 pub fn find_postmaster(guard: ProcessId) -> Option<ProcessId> {
-    let children = guard.is_alive().then(|| children_of(guard.pid))?;
+    let children = guard.is_alive().then(|| proc::child_pids(guard.pid))?;
     children.into_iter().filter_map(ProcessId::of).min_by_key(|child| child.start_time)
 }
 
@@ -106,7 +98,7 @@ impl ProcessTree {
     /// Lists the children again, and returns the number of sessions among them.
     pub fn list(&mut self) -> u32 {
         let (mut known, mut sessions) = (std::mem::take(&mut self.children), 0);
-        for pid in children_of(self.postmaster.pid) {
+        for pid in proc::child_pids(self.postmaster.pid) {
             let mut child = known.remove(&pid).unwrap_or_default();
             child.kind = child.kind.or_else(|| kind_of(&read(format!("/proc/{pid}/cmdline"))?));
             sessions += u32::from(child.kind == Some(Kind::Session));

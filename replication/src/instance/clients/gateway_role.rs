@@ -3,7 +3,7 @@
 //! users' databases do not name the role.
 
 use crate::instance::config::reserved_connections::RESERVED_CONNECTIONS_SINCE;
-use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql};
 use crate::instance::connection::role_names::GATEWAY_ROLE;
 use crate::instance::connection::session_options::role_settings;
 use crate::instance::{Instance, InstanceError};
@@ -54,7 +54,9 @@ impl Instance {
     /// Undoes an administrator's changes to the role. It costs one brief query if there are none.
     pub(crate) async fn ensure_gateway_role(&self) -> Result<(), InstanceError> {
         let config = self.config();
-        if !config.tls.admits_gateways() || self.query_briefly(DOING, &repair_query(config.major)).await?.is_empty() {
+        if !config.tls.admits_gateways()
+            || self.query_periodically(DOING, &[&repair_query(config.major)], BRIEF_QUERY_TIME_MAX).await?.is_empty()
+        {
             return Ok(());
         }
         self.repair_gateway_role().await?;

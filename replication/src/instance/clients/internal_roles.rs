@@ -3,6 +3,7 @@
 //! login; these override the database's values and `postgresql.conf`.
 
 use crate::instance::config::reserved_connections;
+use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::connection::role_names;
 use crate::instance::connection::session_options::role_settings;
 use crate::instance::{Instance, InstanceError};
@@ -13,8 +14,9 @@ impl Instance {
     pub async fn ensure_internal_roles(&self) -> Result<(), InstanceError> {
         let doing = "maintain the members' roles";
         let major = self.config().major;
-        let repair_query = [repair_query(major), reserved_connections::repair_query(major)].join("; ");
-        for statement in self.query_briefly(doing, &repair_query).await?.into_iter().flatten() {
+        let (roles, reserve) = (repair_query(major), reserved_connections::repair_query(major));
+        let needed = self.query_periodically(doing, &[&roles, &reserve], BRIEF_QUERY_TIME_MAX).await?;
+        for statement in needed.into_iter().flatten() {
             self.query_briefly(doing, &statement).await?;
         }
         self.ensure_gateway_role().await

@@ -4,6 +4,7 @@
 //! From version 16, `reserved_connections` does this. On version 15, each database except `postgres` gets a `CONNECTION LIMIT` below
 //! `max_connections`.
 
+use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::connection::{process_titles, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_types::settings::CONNECTIONS_DEFAULT;
@@ -111,13 +112,13 @@ impl Instance {
                WHERE backend_type = 'client backend' AND state IS DISTINCT FROM 'starting' AND {counts}))",
             most(self.config().major),
         );
-        let answer = self.query_briefly(doing, &text).await?.into_iter().next().flatten().unwrap_or_default();
+        let answer =
+            self.query_periodically(doing, &[&text], BRIEF_QUERY_TIME_MAX).await?.pop().flatten().unwrap_or_default();
         let seen: ClientConnections = serde_json::from_str(&answer)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;
-        let config = self.config();
-        let logins = process_titles::running_logins(&config)
-            .map_err(InstanceError::file("look for logins in", &config.data_dir))?;
-        Ok(ClientConnections { taken: seen.taken + u32::try_from(logins.len()).unwrap_or(u32::MAX), ..seen })
+        let postmaster = self.guard_status().await?.and_then(|status| status.postmaster);
+        let logins = process_titles::count_logins(postmaster.ok_or(InstanceError::NotRunning)?);
+        Ok(ClientConnections { taken: seen.taken + u32::try_from(logins).unwrap_or(u32::MAX), ..seen })
     }
 }
 

@@ -7,6 +7,7 @@ use crate::slowness::stretch;
 use pgstead_types::Tick;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio_postgres::error::SqlState;
@@ -20,10 +21,14 @@ const LOGIN_TIME: Duration = Duration::from_secs(1);
 /// The default time limit for a statement. Checkpoints and other slow statements set their own.
 pub const STATEMENT_TIME_MAX: Duration = Duration::from_secs(5);
 
+pub const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
+
 /// A superuser connection to the local Postgres. It closes when dropped.
 pub struct Sql {
     client: Client,
     socket: PathBuf,
+    /// The text of each prepared statement, in the order of their numbers.
+    prepared: Mutex<Vec<String>>,
 }
 
 /// The reason why a new connection to the local Postgres, or its first query, has failed.
@@ -142,7 +147,7 @@ impl Sql {
                 }
             }
         });
-        Ok(Self { client, socket })
+        Ok(Self { client, socket, prepared: Mutex::default() })
     }
 
     /// For `COPY`. The caller must limit its own wait.
@@ -175,6 +180,39 @@ impl Sql {
             _ => None,
         };
         Ok(messages.into_iter().filter_map(first).collect())
+    }
+
+    /// Like [`Self::values_within`], for queries that repeat with the same text. The session plans each only once; planning costs
+    /// several times as much as running. `before` is sent first, as it is. A query must always come with the same `doing`, and after
+    /// an error the session must not be used again.
+    pub async fn prepared_values(
+        &self,
+        doing: &'static str,
+        before: &str,
+        queries: &[&str],
+        deadline: Duration,
+    ) -> Result<Vec<Option<String>>, InstanceError> {
+        let mut text = before.to_string();
+        for query in queries {
+            let mut prepared = self.prepared();
+            let known = prepared.iter().position(|known| known == query);
+            // `pg_stat_activity` shows the name in place of the query.
+            let name = format!("\"{}: {doing}\"", known.unwrap_or(prepared.len()));
+            if known.is_none() {
+                prepared.push((*query).to_string());
+                text += &format!("PREPARE {name} AS {query}; ");
+            }
+            text += &format!("EXECUTE {name}; ");
+        }
+        self.values_within(doing, &text, deadline).await
+    }
+
+    fn prepared(&self) -> MutexGuard<'_, Vec<String>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn has_prepared(&self, query: &str) -> bool {
+        self.prepared().iter().any(|known| known == query)
     }
 
     /// Returns the first column of the first row. `None` for NULL and for an empty result.
@@ -214,7 +252,7 @@ impl Sql {
     }
 
     pub async fn is_in_recovery(&self) -> Result<bool, InstanceError> {
-        let answer = self.value("ask whether it is in recovery", "SELECT pg_is_in_recovery()").await?;
+        let answer = self.value("ask whether it is in recovery", IN_RECOVERY).await?;
         Ok(answer.as_deref() == Some("t"))
     }
 }

@@ -58,6 +58,16 @@ pub fn running_logins(config: &InstanceConfig) -> io::Result<Vec<ProcessId>> {
     Ok(children.filter(|stat| is_login(&title_of(stat.pid))).map(proc::Stat::id).collect())
 }
 
+/// Counts the logins in progress of a known postmaster, without a look at the host's other processes.
+pub fn count_logins(postmaster: ProcessId) -> usize {
+    // A child that has exited has no title.
+    proc::child_pids(postmaster.pid)
+        .into_iter()
+        .map(title_of)
+        .filter(|title| !title.is_empty() && is_login(title))
+        .count()
+}
+
 /// Terminates the backends that were logging in at an earlier listing (`before`) and still are. Returns their number.
 pub fn end_stalled(config: &InstanceConfig, before: &[ProcessId]) -> io::Result<usize> {
     let stalled: Vec<ProcessId> = running_logins(config)?.into_iter().filter(|login| before.contains(login)).collect();

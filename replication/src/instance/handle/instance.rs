@@ -45,6 +45,8 @@ pub struct Instance {
     pub(crate) copies: tokio::sync::Mutex<()>,
     /// The earliest time at which each copied logical slot may be advanced again.
     pub(crate) paces: Mutex<BTreeMap<String, background_work::Pace>>,
+    /// The last complete list of the software in use, with the state of Postgres that it is valid for.
+    pub(crate) software: Mutex<Option<(String, pgstead_types::software::SoftwareUsed)>>,
     /// The session in which a table recovery awaits its commit. See [`Instance::load_objects`].
     pub(crate) load: Mutex<Option<crate::remote::Remote>>,
 }
@@ -87,6 +89,7 @@ impl Instance {
             gateway_role_seen: AtomicBool::new(false),
             copies: tokio::sync::Mutex::new(()),
             paces: Mutex::default(),
+            software: Mutex::default(),
             load: Mutex::default(),
         };
         // Asking for the status connects to the guard, and also reads the end of its current lease.

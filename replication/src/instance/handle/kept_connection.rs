@@ -1,6 +1,6 @@
 //! Runs queries on the one superuser connection that an instance keeps open to its Postgres.
 
-use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, NoConnection, Sql};
+use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, NoConnection, STATEMENT_TIME_MAX, Sql};
 use crate::instance::{Instance, InstanceError};
 use crate::slowness::stretch;
 use std::sync::{Arc, PoisonError};
@@ -34,17 +34,28 @@ impl Instance {
         doing: &'static str,
         text: &str,
     ) -> Result<Vec<Option<String>>, NoConnection> {
+        self.on_kept(doing, text, &[], STATEMENT_TIME_MAX).await
+    }
+
+    /// Runs `text`, and then the `prepared` queries.
+    async fn on_kept(
+        &self,
+        doing: &'static str,
+        text: &str,
+        prepared: &[&str],
+        deadline: Duration,
+    ) -> Result<Vec<Option<String>>, NoConnection> {
         // Take the cached connection out of its mutex while it is in use. A cancelled caller then closes it, instead of leaving it
         // mid-query for the next caller.
         let mut kept = self.lock_kept().await;
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
-            && let Ok(answer) = sql.values(doing, text).await
+            && let Ok(answer) = sql.prepared_values(doing, text, prepared, deadline).await
         {
             *kept = Some(sql);
             return Ok(answer);
         }
         let sql = Sql::try_connect(&self.config()).await?;
-        let answer = sql.values(doing, text).await.map_err(NoConnection::Other)?;
+        let answer = sql.prepared_values(doing, text, prepared, deadline).await.map_err(NoConnection::Other)?;
         *kept = Some(sql);
         Ok(answer)
     }
@@ -72,5 +83,18 @@ impl Instance {
         let text = format!("SET LOCAL lock_timeout = {}; {text}", stretch(BRIEF_QUERY_TIME_MAX * 2).as_millis());
         let asked = tokio::time::timeout(stretch(BRIEF_QUERY_TIME_MAX), self.query_kept(doing, &text)).await;
         Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX })??)
+    }
+
+    /// Runs the queries of a periodic check, prepared. Their text must be the same each time, and must hold no oid that can change.
+    pub(crate) async fn query_periodically(
+        &self,
+        doing: &'static str,
+        queries: &[&str],
+        limit: Duration,
+    ) -> Result<Vec<Option<String>>, InstanceError> {
+        // A backend that hangs does not notice that its client has left.
+        let before = format!("SET LOCAL statement_timeout = {}; ", stretch(limit * 2).as_millis());
+        let asked = tokio::time::timeout(stretch(limit), self.on_kept(doing, &before, queries, limit * 2)).await;
+        Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: limit })??)
     }
 }

@@ -1,5 +1,4 @@
-//! Runs queries for statistics and for people who watch a Postgres. They never use the probe's connection, where a slow query would cause
-//! a failover.
+//! Runs rare queries that may be slow, and those of people who watch a Postgres. They never use the probe's connection.
 //!
 //! Each call has its own session, so none holds a connection slot or a database in between. A member has at most one such session.
 

@@ -1,7 +1,7 @@
 //! Compares the collation versions in the catalog with this host's glibc and ICU. A standby has the leader's catalog, so the same check
 //! finds a host whose libraries differ from the leader's, before it is elected.
 
-use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql};
 use crate::instance::restore::data_checks::OUTDATED;
 use crate::instance::{Instance, InstanceError};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,9 @@ impl Instance {
         let doing = "compare the versions of collations";
         let defaults = "SELECT datname FROM pg_database \
                         WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)";
-        if scan == CollationScan::Defaults && self.query_briefly(doing, defaults).await?.is_empty() {
+        if scan == CollationScan::Defaults
+            && self.query_periodically(doing, &[defaults], BRIEF_QUERY_TIME_MAX).await?.is_empty()
+        {
             return Ok(Vec::new());
         }
         let config = self.config();

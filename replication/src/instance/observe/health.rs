@@ -2,7 +2,7 @@
 //! check is cheap, and the caller decides how often it runs.
 
 use crate::atomic_files::{self, Survives};
-use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::local_sql::STATEMENT_TIME_MAX;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceError};
@@ -56,9 +56,9 @@ impl Instance {
     /// The sum of `checksum_failures` in `pg_stat_database` over all databases.
     pub async fn checksum_failures(&self) -> Result<u64, InstanceError> {
         let doing = "count the pages with wrong checksums";
-        let sql = Sql::connect(&self.config()).await?;
-        let count = sql.value(doing, "SELECT coalesce(sum(checksum_failures), 0) FROM pg_stat_database").await?;
-        let answer = count.unwrap_or_default();
+        let query = "SELECT coalesce(sum(checksum_failures), 0) FROM pg_stat_database";
+        let answer =
+            self.query_periodically(doing, &[query], STATEMENT_TIME_MAX).await?.pop().flatten().unwrap_or_default();
         answer.parse().map_err(|_| InstanceError::SqlAnswer { doing, answer })
     }
 

@@ -2,7 +2,7 @@
 //! unknown. On a primary, it also terminates WAL senders that pose as members or that members need.
 
 use crate::instance::config::sync_standby_names;
-use crate::instance::connection::local_sql::{NoConnection, Sql};
+use crate::instance::connection::local_sql::{IN_RECOVERY, NoConnection, STATEMENT_TIME_MAX, Sql};
 use crate::instance::connection::role_names;
 use crate::instance::disk::promotion_file::Promotion;
 use crate::instance::handle::applied_config::Applied;
@@ -33,6 +33,8 @@ const STANDBY: &str = "SELECT json_build_object(\
       'has_heard', last_msg_receipt_time <> last_msg_send_time, \
       'silent_ms', greatest(0, (extract(epoch from clock_timestamp() - last_msg_receipt_time) * 1000)::bigint)) \
      FROM (VALUES (1)) AS one LEFT JOIN pg_stat_wal_receiver ON true";
+
+const ASKING_STANDBY: &str = "query the status of a standby";
 
 const PRIMARY: &str = "SELECT json_build_object(\
      'flushed', pg_current_wal_flush_lsn(), \
@@ -148,20 +150,19 @@ impl Instance {
     async fn ask(&self, sql: &Sql, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
         let config = self.config();
         let applied = self.applied();
-        if sql.is_in_recovery().await? {
-            let doing = "query the status of a standby";
-            let mut values = sql.values(doing, &format!("{STANDBY}; {}", end_of_wal::STATEMENTS)).await?;
+        if let Some(mut values) = ask_standby(sql).await? {
             let positions: Option<WalSeen> = values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
             let wait = values.pop().flatten();
             let receiver: Option<ReceiverRow> =
                 values.pop().flatten().and_then(|text| serde_json::from_str(&text).ok());
             let (Some(wal), Some(receiver)) = (positions, receiver) else {
-                return Err(InstanceError::SqlAnswer { doing, answer: format!("{values:?}") });
+                return Err(InstanceError::SqlAnswer { doing: ASKING_STANDBY, answer: format!("{values:?}") });
             };
             standby_seen(&config, &applied, WalSeen { startup_wait: wait, ..wal }, receiver)
         } else {
             let doing = "query the status of a primary";
-            let text = sql.value(doing, PRIMARY).await?.unwrap_or_default();
+            let text = sql.prepared_values(doing, "", &[PRIMARY], STATEMENT_TIME_MAX).await?.pop().flatten();
+            let text = text.unwrap_or_default();
             let mut row: PrimaryRow = serde_json::from_str(&text)
                 .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{text}: {error}") })?;
             let timeline = timeline_of_file(&row.file).unwrap_or_default();
@@ -172,6 +173,17 @@ impl Instance {
             primary_seen(&config, &applied, row, timeline, promotion)
         }
     }
+}
+
+/// The answers to [`STANDBY`] and to the statements of [`end_of_wal`], or `None` on a primary. Only a session's first probe needs a round
+/// trip for the role: a standby is then asked along with its status, and a primary never returns to recovery.
+async fn ask_standby(sql: &Sql) -> Result<Option<Vec<Option<String>>>, InstanceError> {
+    if sql.has_prepared(PRIMARY) || (!sql.has_prepared(STANDBY) && !sql.is_in_recovery().await?) {
+        return Ok(None);
+    }
+    let queries = Vec::from_iter([IN_RECOVERY, STANDBY].into_iter().chain(end_of_wal::STATEMENTS.split(';')));
+    let mut values = sql.prepared_values(ASKING_STANDBY, "", &queries, STATEMENT_TIME_MAX).await?.into_iter();
+    Ok((values.next().flatten().as_deref() == Some("t")).then(|| values.collect()))
 }
 
 impl SenderRow {

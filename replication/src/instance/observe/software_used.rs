@@ -1,11 +1,12 @@
 //! Lists the extensions, shared libraries and locales that the databases of a primary use.
 
-use crate::instance::connection::local_sql::Sql;
+use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Epoch;
 use pgstead_types::software::{NAMES_MAX, PRELOADING, SoftwareUsed, library_key, library_names, locale_key};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 /// The time limit for querying all databases together. Each database needs its own connection.
@@ -27,6 +28,10 @@ const IN_DATABASE: &str = "SELECT json_build_object(\
       WHERE d.oid >= 16384 AND tmplname IN ('simple', 'synonym', 'ispell', 'thesaurus', 'snowball', 'unaccent', 'xsyn_template')), \
     'libraries', (SELECT coalesce(json_agg(DISTINCT probin), '[]') FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL))";
 
+/// A text that changes with each start, each reload, each slot's plugin, and the end of each transaction that has written.
+const MARK: &str = "SELECT concat_ws(' ', pg_postmaster_start_time(), pg_conf_load_time(), pg_current_snapshot(), \
+    ARRAY(SELECT DISTINCT plugin FROM pg_get_replication_slots()))";
+
 #[derive(Deserialize)]
 struct InDatabase {
     extensions: BTreeMap<String, String>,
@@ -36,8 +41,24 @@ struct InDatabase {
 }
 
 impl Instance {
-    /// Queries the running primary of `epoch`. A database that does not answer is skipped, and is covered by a later call.
+    /// Queries the running primary of `epoch`. A database that does not answer is skipped, and is covered by a later call. An idle Postgres
+    /// gets no login: the last list is returned if nothing can have changed it.
     pub async fn software_used(&self, epoch: Epoch) -> Result<SoftwareUsed, InstanceError> {
+        // The mark is read first, so a change during the listing causes another one.
+        let mark = self.query_periodically("look for changes", &[MARK], BRIEF_QUERY_TIME_MAX).await;
+        let mark = mark.ok().and_then(|mut mark| mark.pop().flatten());
+        let last = self.software.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((_, used)) = last.filter(|(of, _)| mark.as_ref() == Some(of)) {
+            return Ok(SoftwareUsed { epoch, ..used });
+        }
+        let (used, unanswered) = self.list_software(epoch).await?;
+        let last = mark.filter(|_| unanswered == 0).map(|mark| (mark, used.clone()));
+        *self.software.lock().unwrap_or_else(PoisonError::into_inner) = last;
+        Ok(used)
+    }
+
+    /// Also returns the number of databases that did not answer.
+    async fn list_software(&self, epoch: Epoch) -> Result<(SoftwareUsed, usize), InstanceError> {
         let sql = Sql::connect(&self.config()).await?;
         let mut used = SoftwareUsed { epoch, ..SoftwareUsed::default() };
         for setting in PRELOADING {
@@ -63,7 +84,7 @@ impl Instance {
             .flatten()
             .map(|name| locale_key(&name))
             .collect();
-        let (answers, _) =
+        let (answers, unanswered) =
             sql.of_databases(&self.config(), "list the extensions", IN_DATABASE, DATABASES_MAX, TIME_MAX).await?;
         for found in answers.iter().filter_map(|answer| serde_json::from_str::<InDatabase>(answer).ok()) {
             for (name, version) in found.extensions {
@@ -83,6 +104,6 @@ impl Instance {
         while used.libraries.len() > NAMES_MAX {
             used.libraries.pop_last();
         }
-        Ok(used)
+        Ok((used, unanswered))
     }
 }

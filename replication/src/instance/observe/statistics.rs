@@ -4,6 +4,9 @@ use crate::instance::connection::role_names::{GATEWAY_ROLE, MEMBER_NAME, OWN_SUP
 use crate::instance::{Instance, InstanceError};
 use base64::Engine;
 use serde::{Deserialize, Deserializer, Serialize};
+use std::time::Duration;
+
+const TIME_MAX: Duration = Duration::from_secs(2);
 
 /// One reading of a running Postgres. The counters sum up all databases except the one that pgstead's own sessions use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -71,7 +74,7 @@ fn as_base64(text: &str) -> String {
     format!(r"encode(substring(replace(coalesce({text}::text, ''), '\', '\\')::bytea FOR 1000), 'base64')")
 }
 
-/// It calls the functions behind most views, because a new backend spends most of its time on loading catalogs.
+/// It calls the functions behind most views, which saves their joins.
 fn query() -> String {
     let [role, database, query] =
         ["pg_get_userbyid(usesysid)", "(SELECT datname FROM pg_database WHERE oid = datid)", "query"].map(as_base64);
@@ -103,10 +106,10 @@ fn query() -> String {
 }
 
 impl Instance {
-    /// Takes at most 2 s, on the connection for watching.
+    /// Takes at most 2 s, on the kept connection. A new session would cost twenty times as much.
     pub async fn statistics(&self) -> Result<Statistics, InstanceError> {
         let doing = "read the statistics";
-        let answer = self.watch(doing, &query()).await?.into_iter().next().flatten().unwrap_or_default();
+        let answer = self.query_periodically(doing, &[&query()], TIME_MAX).await?.pop().flatten().unwrap_or_default();
         // The answer holds clients' statements, so the error leaves it out.
         serde_json::from_str(&answer).map_err(|error| InstanceError::SqlAnswer { doing, answer: error.to_string() })
     }

@@ -1,6 +1,7 @@
 //! Reports the replication slots of a running Postgres: their kind, how much WAL each retains, and which have been invalidated.
 
 use super::placeholder_slots::IS_PLACEHOLDER;
+use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::slots::{SLOTS_SHOWN_MAX, SlotSeen, SlotsSeen};
 use serde::Deserialize;
@@ -34,7 +35,7 @@ fn statement(major: u16) -> String {
     format!(
         "WITH there AS (SELECT * FROM pg_replication_slots WHERE NOT {IS_PLACEHOLDER}) \
          SELECT json_build_object('budget_mb', \
-           (SELECT setting::bigint FROM pg_settings WHERE name = 'max_slot_wal_keep_size'), \
+           pg_size_bytes(current_setting('max_slot_wal_keep_size')) >> 20, \
          'slots_max', current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE {IS_PLACEHOLDER}), \
          'senders_max', current_setting('max_wal_senders')::int, \
          'version', current_setting('server_version_num')::int, \
@@ -57,7 +58,7 @@ impl Instance {
     pub async fn slots(&self) -> Result<SlotsSeen, InstanceError> {
         let doing = "inspect the replication slots";
         let statement = statement(self.config().major);
-        let answer = self.query_briefly(doing, &statement).await?;
+        let answer = self.query_periodically(doing, &[&statement], BRIEF_QUERY_TIME_MAX).await?;
         let answer = answer.into_iter().next().flatten().unwrap_or_default();
         let mut row: Row = serde_json::from_str(&answer)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{answer}: {error}") })?;

@@ -92,7 +92,7 @@ async fn a_check_that_hangs_does_not_lengthen_a_failover() -> anyhow::Result<()>
     let hang = "SET allow_system_table_mods = on; ALTER VIEW pg_stat_database RENAME TO real_stat_database; \
                 CREATE VIEW pg_catalog.pg_stat_database AS SELECT real.* FROM real_stat_database AS real, pg_sleep(20)";
     bed.superuser("app", "postgres").await?.batch_execute(hang).await?;
-    let just_begun = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ 'sum.checksum_failures' \
+    let just_begun = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ 'wrong checksums' \
                       AND query_start > clock_timestamp() - interval '1 s'";
     let mut times = Vec::new();
     for _ in 0..4 {
