@@ -25,6 +25,7 @@ pub use assessments::extras::{is_early_copy_due, is_extra_due, successors};
 pub use assessments::following::following_end;
 pub use assessments::following::replayed_by;
 pub use assessments::formats::{self, sessions_not_kept};
+pub use assessments::leader_lost::leader_replaceable_early;
 pub use assessments::link_status::LinkStatus;
 pub use assessments::pause::{expired_pauses, kept_leader};
 pub use assessments::planned_stop::obstacle_to_restart;
@@ -33,7 +34,7 @@ pub use assessments::room::calc_room;
 pub use assessments::slots::slots_just_made;
 pub use decide::decide;
 pub use memory::Memory;
-pub use observed::{Connection, NodeSeen, Observed};
+pub use observed::{Connection, NodeSeen, Observed, Silence, Witness};
 pub use placement::{Claim, NoRoom, calc_claims, check_claims};
 pub use placement::{
     Facts, NodeFacts, Placed, PlacementError, PlacementRequest, check_regions, is_spread_for, place, voters_to_survive,

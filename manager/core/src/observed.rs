@@ -23,6 +23,10 @@ pub struct Observed {
     pub since: Tick,
     /// The nodes whose daemon was seen to exit just before this controller started. They count as gone until they report.
     pub ended: BTreeSet<NodeId>,
+    /// The previous controller, if this one heard its last heartbeat shortly before the election, and the time of that heartbeat.
+    pub predecessor: Option<(NodeId, Tick)>,
+    /// The hosts that an inquiry has found silent since their last report, each with the time until which that result counts.
+    pub found_silent: SharedMap<NodeId, (Silence, Tick)>,
     /// A time at or after this controller's election. All leases of earlier controllers began before it.
     pub elected: Tick,
     pub nodes: SharedMap<NodeId, NodeSeen>,
@@ -40,6 +44,18 @@ pub struct Observed {
     pub locked_out: BTreeSet<NodeId>,
     /// The primaries that this controller saw stop taking writes. They only go into events.
     pub interruptions: SharedMap<MemberId, Interruption>,
+}
+
+/// A standby, and the epoch whose leader it could not hear.
+pub type Witness = (MemberId, Epoch);
+
+/// The result of an inquiry in which neither a host's daemon nor the Postgres of its leaders gave a sign of life.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Silence {
+    pub node: NodeId,
+    /// The start of the inquiry.
+    pub since: Tick,
+    pub witnesses: BTreeSet<Witness>,
 }
 
 /// The arrival of a primary's last report in which it took writes, and of the next report.
@@ -249,7 +265,22 @@ impl Observed {
         self.now >= self.lease_end(node, policy)
     }
 
+    /// The result of a recent inquiry about the node. The fixed waits have passed by the time that it expires.
+    pub(crate) fn silence_of(&self, node: NodeId) -> Option<&Silence> {
+        self.found_silent.get(&node).filter(|(_, until)| self.now < *until).map(|(silence, _)| silence)
+    }
+
     pub(crate) fn presence(&self, node: NodeId, policy: &Policy) -> Presence {
+        match self.presence_by_reports(node, policy) {
+            Presence::Fresh | Presence::Doubtful { .. } if self.silence_of(node).is_some() => {
+                Presence::Silent { since: self.nodes.get(&node).map_or(self.since, |seen| seen.reported_at) }
+            }
+            presence => presence,
+        }
+    }
+
+    /// The presence by the fixed waits alone, which depend on no measurement.
+    pub(crate) fn presence_by_reports(&self, node: NodeId, policy: &Policy) -> Presence {
         let Some(seen) = self.nodes.get(&node) else {
             if self.ended.contains(&node) || self.locked_out.contains(&node) {
                 return Presence::Gone;
@@ -330,18 +361,16 @@ pub(crate) struct Witnesses {
 
 pub(crate) fn witnesses(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> Witnesses {
     let mut count = Witnesses::default();
+    let silence = cluster.members.get(&leader).and_then(|leader| observed.silence_of(leader.node));
     for member in cluster.members.keys().filter(|id| **id != leader) {
         let Some(report) = observed.fresh(cluster, *member, policy) else { continue };
         let Some(standby) = report.as_standby() else { continue };
         // A cascaded standby streams from its relay, or is switching to it. Its silence says nothing about the leader.
         let is_cascaded =
             cluster.relay_of(*member).is_some() || standby.upstream.is_some_and(|upstream| upstream.relay.is_some());
-        match remaining_contact(
-            standby,
-            Upstream::of(leader, cluster.epoch),
-            observed.report_age(cluster, *member),
-            policy,
-        ) {
+        let (upstream, age) = (Upstream::of(leader, cluster.epoch), observed.report_age(cluster, *member));
+        let has_asked_in_vain = silence.is_some_and(|silence| silence.witnesses.contains(&(*member, cluster.epoch)));
+        match remaining_contact(standby, upstream, age, policy).filter(|_| !has_asked_in_vain) {
             Some(left) => {
                 count.connected += 1;
                 count.next = Some(count.next.map_or(left, |next| next.min(left)));

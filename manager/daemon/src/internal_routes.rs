@@ -10,6 +10,7 @@ use crate::admin_requests::{
 };
 use crate::backups::{self, carrier, peer_requests, resumed_copy, table_recovery};
 use crate::controller::ReportRefused;
+use crate::controller::signs_of_life::{LISTEN, Listener};
 use crate::error_chain::chain;
 use crate::images::{self, LayerRequest};
 use crate::lease::{REFUSE_ELECTIONS, RefusalQueues};
@@ -34,11 +35,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Extension, Router};
 use pgstead_api::Rejected;
-use pgstead_consensus::{Consensus, RaftRpc, TokioRuntime};
+use pgstead_consensus::{Consensus, RaftCall, RaftRpc, TokioRuntime};
 use pgstead_types::record::{Command, NodeRecord, excerpt};
 use pgstead_types::report::NodeReport;
 use pgstead_types::report::update::{ReportUpdate, UPDATE_PATH};
-use pgstead_types::{ClusterId, MemberId, NodeId, WallTime};
+use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -50,6 +51,7 @@ pub struct Internal {
     pub fan_out: crate::workers::fan_out::FanOut,
     pub backend: NodeBackend,
     pub reports: Reports,
+    pub listener: Listener,
     pub refusal_requests: RefusalQueues,
 }
 
@@ -83,6 +85,7 @@ fn among_nodes(handlers: Handlers<Internal>) -> Handlers<Internal> {
             call.only_from(Some(announced.id))?;
             record_node(&node.backend, announced).await
         })
+        .on(LISTEN, |node, call, question| async move { node.listener.answer(call.caller, question).await })
         .on(keepers::SIGN, |node, call, asked| async move {
             let now = node.backend.peers.clock().now();
             let signed = keepers::sign(&node.backend.consensus.record(), call.caller, &asked, now);
@@ -272,6 +275,9 @@ async fn raft(
         return forbidden();
     }
     connection.raft.store(true, Ordering::Relaxed);
+    if matches!(rpc.call, RaftCall::Append { .. }) {
+        internal.backend.peers.pulses().note_controller(rpc.from, Tick::now());
+    }
     Json(internal.backend.consensus.handle(rpc).await).into_response()
 }
 

@@ -9,7 +9,7 @@ pub use proposals::ProposalEnd;
 use crate::assessments::evidence::evidence_for;
 use crate::decide::decide;
 use crate::memory::Memory;
-use crate::observed::{Observed, Presence};
+use crate::observed::{Observed, Presence, Silence};
 use crate::plan::Plan;
 use crate::situations::upgrade::decide_upgrade;
 use crate::timeouts::Policy;
@@ -108,6 +108,9 @@ impl Agenda {
         let was_fresh = self.observed.presence(node, &self.policy) == Presence::Fresh;
         let Some(applied) = self.observed.receive_update(node, update, at)? else { return Ok(false) };
         self.silences.set(node, at + self.policy.suspicion);
+        if self.observed.found_silent.contains_key(&node) {
+            self.observed.found_silent.remove(&node);
+        }
         self.has_news_for_upgrades = self.has_upgrades;
         if !applied.changed.is_empty() {
             self.observed.forget_locked_out(&self.record);
@@ -137,11 +140,30 @@ impl Agenda {
         is_news
     }
 
+    /// Takes the result of an inquiry, unless the node has reported since its start.
+    pub fn on_silence(&mut self, silence: Silence, now: Tick) {
+        let (node, until) = (silence.node, now + self.policy.suspicion);
+        if now.since(silence.since) < self.policy.suspicion
+            && self.observed.nodes.get(&node).is_none_or(|seen| seen.reported_at < silence.since)
+        {
+            self.observed.found_silent.insert(node, (silence, until));
+            self.mark_clusters_on(node, now);
+        }
+    }
+
+    /// Notes when this node last heard the previous controller, whose silence then need not be waited out again. After a long time
+    /// without a controller that says nothing: the node may just have returned, and have voted for this one.
+    pub fn on_predecessor(&mut self, node: NodeId, heard: Tick) {
+        let is_recent = self.observed.elected.since(heard) < 2 * self.policy.suspicion;
+        self.observed.predecessor = is_recent.then_some((node, heard));
+    }
+
     /// Notes that the controller's process did not run for a while. The silence of nodes in that time proves nothing.
     pub fn on_stall(&mut self, now: Tick) {
         let nodes = self.record.nodes.keys().chain(self.observed.nodes.keys());
         let before = BTreeMap::from_iter(nodes.map(|node| (*node, self.observed.presence(*node, &self.policy))));
-        self.observed.since = now;
+        (self.observed.since, self.observed.predecessor) = (now, None);
+        self.observed.found_silent.clear();
         for (node, before) in before {
             let presence = self.observed.presence(node, &self.policy);
             match presence {

@@ -5,7 +5,7 @@ use super::{leader_isolation, lease};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, EpochReason};
+use pgstead_types::record::{ClusterRecord, EpochReason, MemberRecord};
 use pgstead_types::report::{PostgresSeen, PrimarySeen};
 use pgstead_types::text::counted;
 use pgstead_types::{Finding, FindingCode, MemberId, Tick};
@@ -25,6 +25,13 @@ pub(crate) enum LeaderSeen<'a> {
     },
 }
 
+/// The cluster's leader, if an inquiry may end the wait for its silent host. Promises must fence it: a leader that commits alone is
+/// waited for by fixed times. A microVM answers a probe too slowly for its silence to mean anything.
+pub fn leader_replaceable_early(cluster: &ClusterRecord) -> Option<&MemberRecord> {
+    let is_fenced = !lease::is_asynchronous(cluster) && cluster.config()?.sync_set.needed > 0;
+    cluster.leader().filter(|_| is_fenced && cluster.is_confirmed() && !cluster.spec.is_in_vm())
+}
+
 pub(crate) fn leader_seen<'a>(
     cluster: &ClusterRecord,
     observed: &'a Observed,
@@ -41,10 +48,21 @@ pub(crate) fn leader_seen<'a>(
     let name = &member.name;
     let standbys = witnesses(cluster, observed, policy, leader);
     let about = |finding: Finding| finding.on_cluster(cluster.id).on_member(leader).on_node(member.node);
-    let presence = match observed.presence(member.node, policy) {
+    let is_found_silent = observed.silence_of(member.node).is_some();
+    let is_unheard = standbys.connected == 0 && standbys.disconnected > 0;
+    let ends_wait = is_found_silent && is_unheard && leader_replaceable_early(cluster).is_some();
+    let presence = match observed.presence_by_reports(member.node, policy) {
+        Presence::Fresh | Presence::Doubtful { .. } if ends_wait => observed.presence(member.node, policy),
+        Presence::Fresh if is_found_silent => {
+            let left = policy.suspicion.saturating_sub(observed.report_age(cluster, leader));
+            Presence::Doubtful { until: (observed.now + left).max(observed.since + policy.suspicion) }
+        }
         // The leader's host may have fallen silent together with the last controller. Its standbys know.
         Presence::Doubtful { .. } if !observed.nodes.contains_key(&member.node) => {
-            let until = observed.since + policy.first_report;
+            let until = match observed.predecessor.filter(|(node, _)| *node == member.node && is_unheard) {
+                Some((_, heard)) => (heard + policy.suspicion).min(observed.since + policy.first_report),
+                None => observed.since + policy.first_report,
+            };
             if observed.now >= until {
                 Presence::Silent { since: observed.since }
             } else {

@@ -1,7 +1,7 @@
 //! The handle through which the rest of the daemon passes reports to the controller and reads the controller's view.
 
 use super::state::State;
-use pgstead_core::Observed;
+use pgstead_core::{Observed, Silence};
 use pgstead_types::lease::LeaseGrant;
 use pgstead_types::report::update::{NeedsWholeReport, ReportUpdate};
 use pgstead_types::{ClusterId, Finding, NodeId, SharedMap, WallTime};
@@ -55,6 +55,18 @@ impl ControllerHandle {
             Ok(Receipt { node, term: term.number })
         });
         received.ok_or(ReportRefused::NotController)?
+    }
+
+    /// Passes the result of an inquiry to the controller on this node, or keeps it for the start of one.
+    pub(super) fn note_silence(&self, silence: Silence) {
+        *self.0.silence.lock().expect("nothing panics while it holds the silence") = Some(silence.clone());
+        self.0.with_term(|term, now| {
+            // After a stall the silence proves nothing. The start of a term is no stall.
+            let (since, elected) = (term.agenda.observed().since, term.agenda.observed().elected);
+            if since == elected || since < silence.since {
+                term.agenda.on_silence(silence, now);
+            }
+        });
     }
 
     /// Asks for a lease for the node that has just reported. `None` if no Raft quorum confirms this controller in time.

@@ -10,6 +10,8 @@ pub mod raft_membership;
 pub mod record_format;
 mod run;
 mod seat;
+pub mod signs_of_life;
+pub mod silent_hosts;
 mod state;
 
 pub use handle::{ControllerHandle, GRANT_TIME_MAX, ReportRefused, View};

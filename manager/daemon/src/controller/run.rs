@@ -5,7 +5,7 @@ use super::handle::ControllerHandle;
 use super::lease_grants;
 use super::raft_leader_death::ExitedDaemons;
 use super::state::{State, TICK};
-use crate::network::round_trips::RoundTrips;
+use crate::network::peers::Peers;
 use crate::network::server::Closed;
 use crate::tasks;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
@@ -25,14 +25,16 @@ const FINDINGS_LOGGED_MAX: usize = 200;
 pub fn start(
     consensus: Consensus<TokioRuntime>,
     policy: Policy,
-    round_trips: RoundTrips,
+    peers: &Peers,
     closed: mpsc::UnboundedReceiver<Closed>,
     ended: ExitedDaemons,
     mut stop: watch::Receiver<bool>,
 ) -> ControllerHandle {
     let (turn_wanted, lease_wanted) = (Notify::new(), Notify::new());
+    let (round_trips, pulses) = (peers.round_trips().clone(), peers.pulses().clone());
+    let (term, silence) = (Mutex::new(None), Mutex::new(None));
     let state =
-        Arc::new(State { consensus, policy, round_trips, ended, term: Mutex::new(None), turn_wanted, lease_wanted });
+        Arc::new(State { consensus, policy, round_trips, pulses, ended, silence, term, turn_wanted, lease_wanted });
     let handle = ControllerHandle(state.clone());
     tasks::spawn(async move {
         tokio::select! {

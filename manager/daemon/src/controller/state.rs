@@ -4,9 +4,10 @@
 //! no decision overlooks a lease.
 
 use super::raft_leader_death::ExitedDaemons;
+use crate::network::pulses::Pulses;
 use crate::network::round_trips::RoundTrips;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_core::{Agenda, Policy};
+use pgstead_core::{Agenda, Policy, Silence};
 use pgstead_types::lease::LeaseGrant;
 use pgstead_types::record::Command;
 use pgstead_types::{ClusterId, Finding, NodeId, Tick, WallTime};
@@ -25,8 +26,11 @@ pub(super) struct State {
     /// The time limits from `node.toml`, before distance and size are added.
     pub policy: Policy,
     pub round_trips: RoundTrips,
+    pub pulses: Pulses,
     /// The daemons that this node saw exit before it became the controller.
     pub ended: ExitedDaemons,
+    /// The result of this node's last inquiry about a controller, for the case that it succeeds that controller.
+    pub silence: Mutex<Option<Silence>>,
     pub term: Mutex<Option<Term>>,
     pub turn_wanted: Notify,
     pub lease_wanted: Notify,
@@ -91,6 +95,13 @@ impl State {
             turn_planned: now + TICK,
             distance: (self.round_trips.longest(now), now),
         };
+        if let Some((node, heard)) = self.pulses.last_controller() {
+            term.agenda.on_predecessor(node, heard);
+        }
+        let silence = self.silence.lock().expect("nothing panics while it holds the silence").take();
+        if let Some(silence) = silence.filter(|silence| !self.pulses.is_heard_since(silence.node, silence.since)) {
+            term.agenda.on_silence(silence, now);
+        }
         self.take_turn(&mut term, now);
         term
     }

@@ -14,6 +14,7 @@ pub mod own_address;
 pub mod own_directory;
 pub mod own_trust;
 pub mod peers;
+pub mod pulses;
 pub mod raft_transport;
 pub mod reachability;
 pub mod round_trips;

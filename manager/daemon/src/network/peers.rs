@@ -6,6 +6,7 @@
 
 use super::credentials::Credentials;
 use super::key_list::{KeyList, NotAPeer, Proof};
+use super::pulses::Pulses;
 use super::round_trips::RoundTrips;
 use super::tls;
 use crate::host::identity::NodeIdentity;
@@ -128,6 +129,7 @@ pub struct Peers {
     raft_errors: Arc<Mutex<BTreeMap<NodeId, String>>>,
     removed: watch::Sender<bool>,
     round_trips: RoundTrips,
+    pulses: Pulses,
     /// This node's id and its listen address, if that address differs from the node's configured `host`.
     local: Option<(NodeId, IpAddr)>,
 }
@@ -146,6 +148,7 @@ impl Peers {
             raft_errors: Arc::default(),
             removed: watch::Sender::new(false),
             round_trips: RoundTrips::default(),
+            pulses: Pulses::default(),
             local: None,
         })
     }
@@ -184,6 +187,10 @@ impl Peers {
 
     pub fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
+    }
+
+    pub fn pulses(&self) -> &Pulses {
+        &self.pulses
     }
 
     /// Returns the time limit `limit`, extended by `count` times the measured round trip to the node.
@@ -244,6 +251,11 @@ impl Peers {
         };
         if matches!(lane, Lane::Raft | Lane::Witness) {
             self.note_raft_error(to.node, answer.as_ref().err());
+        }
+        match (&answer, lane) {
+            (Ok(_), Lane::Raft) => self.pulses.note(to.node, Tick::now()),
+            (Err(PeerError::Connect { .. } | PeerError::Broken(_)), Lane::Raft) => self.pulses.interrupt(to.node),
+            _ => {}
         }
         answer
     }

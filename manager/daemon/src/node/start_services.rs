@@ -7,7 +7,8 @@ use crate::audit::Audit;
 use crate::backups::peer_requests::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller::raft_leader_death::ExitedDaemons;
-use crate::controller::{self, ControllerHandle, raft_leader_death, raft_membership};
+use crate::controller::signs_of_life::Listener;
+use crate::controller::{self, ControllerHandle, raft_leader_death, raft_membership, silent_hosts};
 use crate::gateway::health::GatewayHealth;
 use crate::gateway::process::GatewayFeed;
 use crate::history::{History, Sampler};
@@ -30,7 +31,7 @@ use crate::network::own_trust::OwnTrust;
 use crate::network::peers::{PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use crate::network::tls::NodeCertificate;
-use crate::network::{own_directory, server, tls};
+use crate::network::{own_directory, pulses, server, tls};
 use crate::pki;
 use crate::pki::node_key::NodeSigner;
 use crate::pki::validity::SigningClock;
@@ -79,17 +80,8 @@ pub fn start_controller(
     let (reports, reports_closed) = mpsc::unbounded_channel();
     let (raft, raft_closed) = mpsc::unbounded_channel();
     let exited = ExitedDaemons::default();
-    let round_trips = peers.round_trips();
-    tasks::spawn(raft_leader_death::run(
-        consensus.clone(),
-        raft_closed,
-        exited.clone(),
-        round_trips.clone(),
-        peers.keys().clone(),
-        stop.clone(),
-    ));
-    let handle =
-        controller::start(consensus.clone(), policy(host), round_trips.clone(), reports_closed, exited, stop.clone());
+    tasks::spawn(raft_leader_death::run(consensus.clone(), raft_closed, exited.clone(), peers.clone(), stop.clone()));
+    let handle = controller::start(consensus.clone(), policy(host), peers, reports_closed, exited, stop.clone());
     (handle, server::CloseListeners { reports, raft })
 }
 
@@ -257,12 +249,17 @@ impl<'a> Services<'a> {
             fan_out: FanOut::start(&self.consensus, stop.clone()),
             backend: backend.clone(),
             reports: self.reports.clone(),
+            listener: self.listener(),
             refusal_requests: self.refusal_requests.clone(),
         }));
         let router = router.merge(self.lines.router());
         let tls = tls::server(&self.host.identity.ca_pem, certificate, &self.peers.credentials().chain())?;
         let tls = self.api_certificate.serve(tls, self.peers.clock().clone(), stop.clone());
         Ok(tasks::spawn(server::serve(listener, tls, self.peers.keys().clone(), router, close_listeners, stop.clone())))
+    }
+
+    fn listener(&self) -> Listener {
+        Listener { consensus: self.consensus.clone(), peers: self.peers.clone(), instances: self.instances.clone() }
     }
 
     /// Starts the tasks that announce this node's address, track the other nodes' reachability, and watch the lines.
@@ -288,6 +285,9 @@ impl<'a> Services<'a> {
         tasks::spawn(self.reachability.witness.clone().run(self.consensus.clone(), self.peers.clone(), stop.clone()));
         tasks::spawn(own_directory::follow(self.consensus.clone(), self.lines.clone(), stop.clone()));
         tasks::spawn(self.lines.clone().run(stop.clone()));
+        if pulses::is_measured(&self.host.config.timing) {
+            tasks::spawn(silent_hosts::run(self.listener(), self.controller.clone(), stop.clone()));
+        }
     }
 
     /// Starts the tasks for Raft's voters, the audit, webhooks, the controller's chores, and this node's part in operations and backups.

@@ -74,7 +74,13 @@ impl Reporter {
                 }
                 let record = self.consensus.record();
                 let report = self.make(&record, leader, &mut earlier).await;
-                delivered = delivery.send(report, leader, &record).await;
+                // A silent controller must not keep the first report from its successor.
+                let mut successor = self.consensus.watch_leadership();
+                delivered = tokio::select! {
+                    biased;
+                    delivered = delivery.send(report, leader, &record) => delivered,
+                    Ok(_) = successor.wait_until(|now| now.leader.is_some_and(|other| other != leader)) => false,
+                };
             }
             // Count the interval from the start of the last report. Otherwise a distant node would report less often and be suspected
             // sooner.

@@ -2,6 +2,7 @@
 
 mod fleet;
 mod reports;
+mod silences;
 
 use super::*;
 use fleet::{Fleet, HEARTBEAT, cluster, node, write};
