@@ -266,7 +266,7 @@ bench-runtimes: ## Measure pgbench and failovers in a container beside a plain p
 
 .PHONY: bench-scale
 bench-scale: ## Measure 100 and 1,000 nodes, idle nodes, a wake, and a warm standby (PARTS=fleet,idle for some; NODES=100)
-	@scripts/setup.sh build postgres
+	@scripts/setup.sh build postgres patroni
 	$(BUILD_BENCH)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) BESIDE="$(BESIDE)" $(BENCH) scale
 

@@ -68,10 +68,19 @@ fn memory(pid: i32) -> anyhow::Result<Memory> {
 
 /// Returns the user and system CPU time of a process since its start, in clock ticks.
 fn cpu_ticks(pid: i32) -> anyhow::Result<u64> {
+    sum_of_stat(pid, 11..13)
+}
+
+/// The seconds of CPU time of a process and of the children that it has reaped.
+pub fn cpu_seconds_with_children(pid: i32) -> anyhow::Result<f64> {
+    Ok(sum_of_stat(pid, 11..15)? as f64 / TICKS_PER_SECOND)
+}
+
+fn sum_of_stat(pid: i32, places: std::ops::Range<usize>) -> anyhow::Result<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, rest) = stat.rsplit_once(") ").context("a stat line has the name in parentheses")?;
     let fields: Vec<&str> = rest.split(' ').collect();
-    Ok(fields[11].parse::<u64>()? + fields[12].parse::<u64>()?)
+    Ok(fields[places].iter().map(|field| field.parse::<u64>()).sum::<Result<u64, _>>()?)
 }
 
 /// The user and system CPU time of a process since its start, in steps of 10 ms.

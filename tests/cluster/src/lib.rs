@@ -8,6 +8,7 @@ pub mod fixtures;
 pub mod fleet;
 mod foreign_postgres;
 mod lab;
+pub mod patroni;
 mod place;
 mod processes;
 mod reference_postgres;

@@ -4,6 +4,7 @@
 
 mod fleet;
 mod idle;
+mod idle_patroni;
 mod wake;
 mod warm;
 
