@@ -30,6 +30,8 @@ pub struct Policy {
     pub abandoned_wal_patience: Duration,
     /// How long a leader that its standbys cannot reach is kept before another member is elected.
     pub cut_patience: Duration,
+    /// How long after the confirmation of an epoch a far standby may still be logging in. It is zero without distance.
+    pub first_stream: Duration,
     /// How long the promotion of a chosen leader may take.
     pub promotion_deadline: Duration,
     /// How long a switchover's checkpoint may take. `drain_deadline` limits the clean stop that follows, while the target catches up.
@@ -101,6 +103,7 @@ impl Default for Policy {
             preferred_patience: Duration::from_secs(2),
             abandoned_wal_patience: Duration::from_secs(60),
             cut_patience: Duration::from_secs(5),
+            first_stream: Duration::ZERO,
             promotion_deadline: Duration::from_secs(30),
             checkpoint_deadline: Duration::from_secs(120),
             drain_deadline: Duration::from_secs(10),
@@ -152,6 +155,7 @@ impl Policy {
             witness_silence: self.witness_silence + round_trip,
             // A WAL receiver needs seven round trips to connect, and may try once before it is admitted.
             cut_patience: self.cut_patience + 14 * round_trip,
+            first_stream: self.first_stream + 7 * round_trip,
             // A WAL receiver needs about twenty round trips to confirm a new timeline.
             degrade_after: self.degrade_after + 20 * round_trip,
             commits_patience: self.commits_patience + 20 * round_trip,

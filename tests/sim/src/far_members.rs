@@ -79,7 +79,8 @@ impl World {
         let (run, own) = (self.machines[n].run.as_ref()?, self.machines[n].data()?);
         let is_idle = run.recovered && run.receiver.is_none() && run.wanted.upstream.is_none();
         let is_current = self.record_of(n).clusters.get(&CLUSTER)?.epoch == of.epoch;
-        if !is_far || !is_idle || !is_current {
+        let reaches_postgres = !self.cut_postgres.contains(&(n, leader)) && !self.cut_postgres.contains(&(leader, n));
+        if !is_far || !is_idle || !is_current || !reaches_postgres {
             return None;
         }
         let (theirs, source) = (self.machines[leader].run.as_ref()?, self.machines[leader].data()?);

@@ -1,11 +1,11 @@
 //! Shortens a change of leader whose members are in several regions: late standbys join the first sync set, and a far standby's own
 //! report confirms the epoch. Within one region neither saves any time.
 
-use super::{health, streaming};
+use super::health;
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, HistoryEntry, MemberRecord};
-use pgstead_types::report::{PostgresSeen, PromiseAnswer};
+use pgstead_types::report::{PostgresSeen, PromiseAnswer, Upstream};
 use pgstead_types::{Incarnation, MemberId, Position};
 use std::collections::BTreeSet;
 
@@ -54,9 +54,9 @@ pub(crate) fn late_followers(
     cluster.members.values().filter(follows).map(MemberRecord::current).collect()
 }
 
-/// Whether a standby in another region than the leader reports that it has the end of recovery on disk, and is logged in at the leader.
-/// It has fetched the start of the timeline, so it knows this two round trips before the leader gets its first acknowledgement. The
-/// position is the one with which it would answer the next election.
+/// Whether a standby in another region than the leader reports that it has the end of recovery on disk, and follows the leader.
+/// It has fetched the start of the timeline, so it knows this seven round trips before the leader gets its first acknowledgement. The
+/// position is the one with which it would answer the next election. Its node uses the fetch only if it reaches the leader's Postgres.
 pub(crate) fn reports_promotion(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -68,7 +68,7 @@ pub(crate) fn reports_promotion(
     let seen = report.filter(|report| report.incarnation() == Some(standby)).and_then(|report| report.as_standby());
     region(cluster, observed, standby.member) != region(cluster, observed, promotion.leader)
         && seen.is_some_and(|seen| {
-            streaming::receives(cluster, seen, None)
+            seen.upstream == Some(Upstream::of(promotion.leader, cluster.epoch))
                 && seen
                     .position
                     .is_some_and(|at| at.timeline == promotion.timeline && at.lsn >= promotion.end_of_recovery)

@@ -211,7 +211,7 @@ fn check_isolation<'a>(
     }
     // Reports of different nodes are not from the same instant. The leader's may confirm the epoch before a standby's shows its new
     // connection, and a standby's may show a crash before the leader's does. The error waits until each node has reported again.
-    let shown = until.min(since + policy.suspicion);
+    let shown = until.min(since + policy.suspicion + policy.first_stream);
     if observed.now < shown {
         let text = "the standbys have reported no connection to the leader for a moment";
         let finding = Finding::info(FindingCode::LeaderDoubtful, text).on_cluster(cluster.id).on_member(leader);

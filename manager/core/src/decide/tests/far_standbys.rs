@@ -39,14 +39,14 @@ fn the_stopped_leader_joins_the_new_set_if_its_successor_has_all_its_wal() {
 }
 
 #[test]
-fn a_far_standby_confirms_with_its_own_position_once_it_is_logged_in() {
-    let confirms = |regions, streaming, position: fn(Lsn) -> Position| {
+fn a_far_standby_confirms_with_its_own_position_before_it_is_logged_in() {
+    let confirms = |regions, follows: bool, position: fn(Lsn) -> Position| {
         let elected = spread(regions).gone("a").electing(EpochReason::NodeLost, None);
         let world = elected.chosen("b", set(&["c"], 1)).promotes("b").noted("b");
         let end_of_recovery = world.record.promotion().unwrap().end_of_recovery;
         let mut world = world.on_standby("c", |standby| {
-            standby.upstream = Some(Upstream::of(member("b"), Epoch(2)));
-            standby.receiver = Some(ReceiverSeen { streaming, silent_ms: 0 });
+            standby.upstream = follows.then(|| Upstream::of(member("b"), Epoch(2)));
+            standby.receiver = Some(ReceiverSeen { streaming: false, silent_ms: 0 });
             standby.position = Some(position(end_of_recovery));
         });
         world.decide().change == Some(ClusterChange::Confirm { epoch: Epoch(2) })
@@ -54,6 +54,6 @@ fn a_far_standby_confirms_with_its_own_position_once_it_is_logged_in() {
     assert!(confirms("xyz", true, |end| at(3, end.0)));
     assert!(!confirms("xyz", true, |end| at(3, end.0 - 1)));
     assert!(!confirms("xyz", true, |end| at(2, end.0)), "that is WAL of the old leader");
-    assert!(!confirms("xyz", false, |end| at(3, end.0)), "it may never reach the leader's Postgres");
+    assert!(!confirms("xyz", false, |end| at(3, end.0)), "its node has not finished the step");
     assert!(!confirms("xyy", true, |end| at(3, end.0)));
 }

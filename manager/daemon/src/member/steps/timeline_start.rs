@@ -13,6 +13,7 @@ use pgstead_types::report::Upstream;
 use pgstead_types::{ClusterId, Epoch, Incarnation, MemberId, Position, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use tokio::net::TcpStream;
 
 /// The answer gets 2 s after the promotion. The round trips are for TCP's slow start.
 pub const FETCH: Call<TimelineRequest, TimelineStart> =
@@ -24,6 +25,8 @@ pub const FETCH: Call<TimelineRequest, TimelineStart> =
 const PROMOTION_WAIT: Duration = Duration::from_secs(2);
 /// How often a standby asks a leader that is still replaying. It could not stream meanwhile either, but its task observes nothing.
 const TRIES: usize = 4;
+/// The time for a connection to the leader's Postgres, beyond its round trip. A second attempt covers a lost packet.
+const CONNECT_WAIT: Duration = Duration::from_millis(300);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TimelineRequest {
@@ -57,13 +60,30 @@ impl Executor<'_> {
         let request = TimelineRequest { cluster, epoch: of.epoch, leader: of.leader, standby, from };
         let is_overtaken = |next: &Record| next.clusters.get(&cluster).is_none_or(|next| next.epoch != of.epoch);
         let mut record = self.context.consensus.watch_record();
+        // With these files the standby confirms the epoch. A leader whose Postgres it cannot reach must stay unconfirmed.
+        let fetch = async {
+            let (start, is_reached) = tokio::join!(self.ask_for_timeline(&to, &request), self.reaches_postgres(&to));
+            let start = start?;
+            // That Postgres may have started meanwhile.
+            if is_reached || self.reaches_postgres(&to).await {
+                Ok(start)
+            } else {
+                Err("the leader's Postgres accepts no connection".to_string())
+            }
+        };
         let fetched = tokio::select! {
-            fetched = self.ask_for_timeline(&to, &request) => fetched,
+            fetched = fetch => fetched,
             // The next election waits for this member's promise.
             _ = record.wait_until(|next| is_overtaken(next)) => return None,
         };
         let (cluster, member) = (&self.cluster.spec.name, self.member);
         fetched.inspect_err(|why| tracing::info!(%cluster, %member, %why, "streams the start of the new timeline")).ok()
+    }
+
+    async fn reaches_postgres(&self, at: &PeerAddress) -> bool {
+        let connect = TcpStream::connect((at.host.as_str(), self.cluster.ports.postgres));
+        let limit = self.context.peers.with_round_trips(CONNECT_WAIT, 1, at.node);
+        matches!(tokio::time::timeout(limit, connect).await, Ok(Ok(_)))
     }
 
     async fn ask_for_timeline(&self, to: &PeerAddress, request: &TimelineRequest) -> Result<TimelineStart, String> {

@@ -5,6 +5,7 @@ mod bad_lines;
 mod copies;
 mod detours;
 mod edges;
+mod failovers;
 mod home;
 mod lines;
 mod mesh;
