@@ -5,7 +5,7 @@ use anyhow::{Context, bail};
 use pgstead_api::SwitchoverBody;
 use pgstead_cluster_tests::Reference;
 use pgstead_cluster_tests::Testbed;
-use pgstead_cluster_tests::{Load, Writers, Written, check};
+use pgstead_cluster_tests::{Load, Writers, Written, between, check};
 use pgstead_drills::load::Target;
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
@@ -18,6 +18,10 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 /// How long the clients write before the fault (`BEFORE`) and after they have recovered (`AFTER`).
 pub const BEFORE: Duration = Duration::from_millis(1000);
 const AFTER: Duration = Duration::from_millis(300);
+/// The clients write this much longer before a host falls silent, because pgstead measures a line for 3 s before it shortens its wait.
+const QUIET: Duration = Duration::from_secs(3);
+/// A host stays silent for at least this long. pgstead would take a shorter silence for a stall, and wait longer in the next rounds.
+const SILENT_MIN: Duration = Duration::from_secs(2);
 /// Number of acknowledged writes that shows that clients have resumed after a fault.
 const ENOUGH: usize = 100;
 /// How many times the benchmark tries to inject a fault with the controller on the right node. Raft may elect another one at any time.
@@ -35,12 +39,30 @@ pub enum Fault {
     ControllerNodeKilled,
     /// Every process of the leader's node gets SIGSTOP, so its connections stay open but never answer.
     NodeFrozen,
+    ControllerNodeFrozen,
+    /// Every packet between the leader's node and the other nodes is dropped.
+    NodeCutOff,
     Switchover,
 }
 
 impl Fault {
-    pub const ALL: [Fault; 5] =
-        [Fault::PostmasterKilled, Fault::NodeKilled, Fault::ControllerNodeKilled, Fault::NodeFrozen, Fault::Switchover];
+    pub const ALL: [Fault; 7] = [
+        Fault::PostmasterKilled,
+        Fault::NodeKilled,
+        Fault::ControllerNodeKilled,
+        Fault::NodeFrozen,
+        Fault::ControllerNodeFrozen,
+        Fault::NodeCutOff,
+        Fault::Switchover,
+    ];
+
+    pub fn hits_controller(self) -> bool {
+        matches!(self, Fault::ControllerNodeKilled | Fault::ControllerNodeFrozen)
+    }
+
+    fn is_silent(self) -> bool {
+        matches!(self, Fault::NodeFrozen | Fault::ControllerNodeFrozen | Fault::NodeCutOff)
+    }
 
     /// Parses a fault by the name that it has in the JSON report.
     pub fn parse(name: &str) -> anyhow::Result<Fault> {
@@ -60,6 +82,8 @@ impl fmt::Display for Fault {
             Fault::NodeKilled => "whole node killed",
             Fault::ControllerNodeKilled => "controller's node",
             Fault::NodeFrozen => "whole node frozen",
+            Fault::ControllerNodeFrozen => "controller frozen",
+            Fault::NodeCutOff => "whole node cut off",
             Fault::Switchover => "switchover",
         })
     }
@@ -119,7 +143,7 @@ pub async fn delete_others(bed: &Testbed, others: &[impl AsRef<str>]) -> anyhow:
 async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     bed.wait_healthy(CLUSTER, PATIENCE).await?;
     match fault {
-        Fault::ControllerNodeKilled => {
+        Fault::ControllerNodeKilled | Fault::ControllerNodeFrozen => {
             let leader = &bed.node(bed.leader_node(CLUSTER).await?).name;
             let nodes = bed.client()?.nodes().await?;
             let seat = nodes.iter().find(|node| node.name != *leader).context("there is only one node")?;
@@ -154,7 +178,7 @@ pub async fn measure_pgstead(
     load: Load,
     first_id: i64,
 ) -> anyhow::Result<Option<Outage>> {
-    if fault != Fault::ControllerNodeKilled {
+    if !fault.hits_controller() {
         let outage = inject(bed, fault, load, first_id).await?;
         // The old leader's recovery and rewind would otherwise slow down whatever is measured next on this machine.
         bed.wait_healthy(CLUSTER, PATIENCE).await?;
@@ -175,8 +199,11 @@ async fn inject(bed: &mut Testbed, fault: Fault, load: Load, first_id: i64) -> a
         arrange(bed, fault).await?;
         let target = bed.read_write(CLUSTER).await?;
         let writers = warm_up(&target, load, first_id + (attempt * 10_000) as i64).await?;
+        if fault.is_silent() {
+            tokio::time::sleep(QUIET).await;
+        }
         let (leader, controller_there) = leader_and_controller(bed).await?;
-        if controller_there != (fault == Fault::ControllerNodeKilled) {
+        if controller_there != fault.hits_controller() {
             writers.stop().await;
             continue;
         }
@@ -191,24 +218,43 @@ async fn inject(bed: &mut Testbed, fault: Fault, load: Load, first_id: i64) -> a
             Fault::NodeKilled | Fault::ControllerNodeKilled => {
                 bed.kill_node(leader)?;
             }
-            Fault::NodeFrozen => {
+            Fault::NodeFrozen | Fault::ControllerNodeFrozen => {
                 bed.freeze_node(leader);
+            }
+            Fault::NodeCutOff => {
+                let others = Vec::from_iter(bed.nodes().iter().map(|node| node.number).filter(|node| *node != leader));
+                bed.lab()?.cut(&between(&[leader], &others))?;
             }
             Fault::Switchover => {
                 bed.client()?.switchover(CLUSTER, &SwitchoverBody::default(), None).await?;
             }
         }
-        bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
-        if fault == Fault::NodeFrozen {
-            // Clients of the frozen node's gateway hang until the thaw. Clients of the other gateways must resume before that.
+        if fault.is_silent() {
+            tokio::time::sleep(SILENT_MIN).await;
+            // The silent node would not answer, or would name itself as the leader.
+            let others = Vec::from_iter(bed.nodes().iter().map(|node| node.number).filter(|node| *node != leader));
+            let (client, old) = (bed.client_of_any(&others)?, bed.node(leader).name.clone());
+            let is_replaced = async || {
+                let view = client.cluster(CLUSTER).await.map_err(|error| error.to_string())?;
+                let leads =
+                    view.members.iter().find(|member| view.leader.as_ref().is_some_and(|it| it.id == member.id));
+                if leads.is_some_and(|member| member.node.name != old) { Ok(()) } else { Err(view.why) }
+            };
+            bed.wait_for("another member leads", PATIENCE, is_replaced).await?;
+            // Clients of the silent node's gateway hang until its return. Clients of the other gateways must resume before that.
             let since = Tick::now();
             let gone_on = async || match writers.acknowledged_since(since) {
                 0..ENOUGH => Err("they do not".to_string()),
                 _ => Ok(()),
             };
             bed.wait_for("clients of the other gateways write", PATIENCE, gone_on).await?;
-            bed.thaw_node(leader);
+            if fault == Fault::NodeCutOff {
+                bed.lab()?.heal()?;
+            } else {
+                bed.thaw_node(leader);
+            }
         }
+        bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
         let written = wind_down(writers).await;
         if matches!(fault, Fault::NodeKilled | Fault::ControllerNodeKilled) {
             bed.start_daemon(leader)?;
@@ -231,9 +277,13 @@ pub async fn measure_reference(
     let at = Tick::now();
     match fault {
         Fault::PostmasterKilled => reference.kill_postmaster_and_promote(&standby).await?,
-        // In the baseline, a plain Postgres pair, the primary is killed instead of frozen. The promotion would be just as quick after a
+        // In the baseline, a plain Postgres pair, the primary is killed instead of silenced. The promotion would be just as quick after a
         // freeze, but the clients would not notice that the primary is frozen.
-        Fault::NodeKilled | Fault::ControllerNodeKilled | Fault::NodeFrozen => {
+        Fault::NodeKilled
+        | Fault::ControllerNodeKilled
+        | Fault::NodeFrozen
+        | Fault::ControllerNodeFrozen
+        | Fault::NodeCutOff => {
             reference.kill_all_and_promote(&standby).await?;
         }
         Fault::Switchover => reference.switch_over(&standby).await?,

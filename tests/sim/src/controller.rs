@@ -8,7 +8,7 @@ use crate::lease::Granting;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
 use pgstead_consensus::ProposeError;
-use pgstead_core::{Agenda, Observed, ProposalEnd};
+use pgstead_core::{Agenda, Observed, ProposalEnd, Silence};
 use pgstead_types::record::{ClusterChange, Command, Record};
 use pgstead_types::report::update::ReportUpdate;
 use pgstead_types::{ClusterId, Finding, Tick, WallTime};
@@ -139,6 +139,13 @@ impl World {
             agenda.on_closed(node, now);
             self.wake_if_wanted(n);
         }
+    }
+
+    pub(crate) fn on_silence(&mut self, n: usize, silence: Silence) {
+        let now = self.own(n);
+        let Some(controller) = self.controller_mut(n) else { return };
+        controller.agenda.on_silence(silence, now);
+        self.wake_if_wanted(n);
     }
 
     /// Takes a turn, or plans an earlier one, if the agenda asks for that.

@@ -19,6 +19,7 @@ pub mod following;
 pub mod gateways;
 pub mod home;
 pub mod hooks;
+pub mod inquiries;
 pub mod invariants;
 pub mod lease;
 pub mod load;

@@ -1,19 +1,22 @@
 //! `make bench-failover` measures how long writes stop when the leader dies, how many rows are lost, and what pgstead costs when idle.
 //! The reference is a plain pair of Postgres servers whose standby is promoted the instant the primary dies.
+//! `FAULTS` chooses faults, and leaves out the cost at rest. `node_cut_off` runs only if named, because it needs root for its network.
 //! `BESIDE` names another pgstead binary, which gets each fault after this build.
 
 mod report;
 
 use crate::figures::{binaries, rounds_or};
-use crate::idle_usage::{self, start_idle_cluster};
+use crate::idle_usage;
 use crate::outage::{
     ATTEMPTS, BEFORE, CLUSTER, Fault, PATIENCE, delete_others, measure_pgstead, measure_reference, warm_up, wind_down,
 };
 use anyhow::bail;
-use pgstead_cluster_tests::{Load, Reference, Testbed, check, pgstead_binary};
+use pgstead_cluster_tests::{Lab, Load, Reference, Setup, Testbed, check, pgstead_binary};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use report::{Proof, Report, Round, Subject, ms};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 const IDLE: Duration = Duration::from_secs(30);
@@ -22,29 +25,47 @@ const MANY: usize = 5;
 /// Size of each round's range of row ids, so that ids of different rounds never collide.
 const IDS_PER_ROUND: i64 = 1_000_000;
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-pub async fn main() -> anyhow::Result<()> {
+pub fn main() -> anyhow::Result<()> {
     let rounds = rounds_or(20)?;
-    let faults = match std::env::var("FAULTS").ok().filter(|text| !text.is_empty()) {
+    let named = std::env::var("FAULTS").ok().filter(|text| !text.is_empty());
+    let idle = named.is_none().then_some(IDLE);
+    let faults = match named {
         Some(text) => text.split(',').map(Fault::parse).collect::<anyhow::Result<Vec<_>>>()?,
-        None => Fault::ALL.to_vec(),
+        None => Fault::ALL.into_iter().filter(|fault| *fault != Fault::NodeCutOff).collect(),
     };
-    tokio::select! {
-        result = bench(rounds, &faults) => result,
-        // Cancelling the benchmark drops the testbed and the plain Postgres pair, which kills all their processes.
-        _ = tokio::signal::ctrl_c() => bail!("interrupted"),
+    let needs_lab = faults.contains(&Fault::NodeCutOff);
+    if let Some(why) = Lab::missing().filter(|_| needs_lab) {
+        bail!("the fault node_cut_off cannot be measured here: {why}");
     }
+    // The runtime's threads must start in the lab's network.
+    let lab = needs_lab.then(|| Lab::enter(3)).transpose()?;
+    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(async {
+        tokio::select! {
+            result = bench(rounds, &faults, idle, lab) => result,
+            // Cancelling the benchmark drops the testbed and the plain Postgres pair, which kills all their processes.
+            _ = tokio::signal::ctrl_c() => bail!("interrupted"),
+        }
+    })
 }
 
-async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
+async fn start(binary: &Path, lab: Option<Arc<Lab>>) -> anyhow::Result<Testbed> {
+    let bed = Testbed::start_of(binary, Setup { nodes: 3, lab, ..Setup::default() }).await?;
+    bed.create_cluster(&ClusterSpec::named(CLUSTER)).await?;
+    Ok(bed)
+}
+
+async fn bench(rounds: usize, faults: &[Fault], idle: Option<Duration>, lab: Option<Arc<Lab>>) -> anyhow::Result<()> {
     let begun = Tick::now();
     let load = Load::default();
-    let mut bed = start_idle_cluster(&pgstead_binary()?).await?;
-    println!("Three nodes with a cluster of three members; measuring them at rest for {} s.", IDLE.as_secs());
-    let idle_fresh = idle_usage::measure(&bed, IDLE).await?;
-    let idle_many = with_many(&mut bed).await?;
+    let mut bed = start(&pgstead_binary()?, lab.clone()).await?;
+    let (mut idle_fresh, mut idle_many, mut idle_after_rounds) = (Vec::new(), Vec::new(), Vec::new());
+    if let Some(idle) = idle {
+        println!("Three nodes with a cluster of three members; measuring them at rest for {} s.", idle.as_secs());
+        idle_fresh = idle_usage::measure(&bed, idle).await?;
+        idle_many = with_many(&mut bed).await?;
+    }
     let mut beside = match binaries()?.get(1) {
-        Some(binary) => Some(start_idle_cluster(binary).await?),
+        Some(binary) => Some(start(binary, lab).await?),
         None => None,
     };
     let mut reference = Reference::start().await?;
@@ -75,7 +96,9 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     }
     let proof = prove_the_check(&mut reference, load, first_id + IDS_PER_ROUND).await?;
     drop((reference, beside));
-    let idle_after_rounds = idle_usage::measure(&bed, IDLE).await?;
+    if let Some(idle) = idle {
+        idle_after_rounds = idle_usage::measure(&bed, idle).await?;
+    }
     let report = Report {
         rounds,
         release: !cfg!(debug_assertions),

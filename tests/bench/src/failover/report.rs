@@ -132,6 +132,9 @@ impl fmt::Display for Report {
              of {} acknowledged rows lost.",
             self.proof.lost, self.proof.acknowledged
         )?;
+        if self.idle_fresh.is_empty() {
+            return Ok(());
+        }
         writeln!(f, "\nManagement of one node at rest, {} s: daemon, guard and gateway", self.idle_seconds)?;
         writeln!(f, "node    when           PSS MiB  alone MiB   % of a core   (each: PSS in MiB, %)")?;
         for (when, usages) in
@@ -166,7 +169,7 @@ impl Round {
     /// Returns the result of one benchmark round, with all measurements still zero.
     pub fn of(subject: Subject, fault: Fault, round: usize, outage: Outage) -> Self {
         let Outage { gap, client_gap, acknowledged, lost, failures } = outage;
-        let controller_there = subject != Subject::Reference && fault == Fault::ControllerNodeKilled;
+        let controller_there = subject != Subject::Reference && fault.hits_controller();
         Self {
             subject,
             fault,

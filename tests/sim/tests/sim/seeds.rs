@@ -82,6 +82,16 @@ fn workers_decide_safely_on_late_excerpts() {
     }
 }
 
+#[test]
+fn false_alarms_about_silent_hosts_lose_no_row() {
+    let mut tally = pgstead_sim::coverage::Tally::default();
+    for run in (1..=40).map(pgstead_sim::inquiries::run_inquiries_seed) {
+        assert_eq!(run.failure, None, "seed {} of --inquiries", run.seed);
+        tally.add(&run);
+    }
+    assert!(tally.counts.contains_key("healthy leaders deposed by a false alarm"));
+}
+
 /// Some or all standbys are lost for good, one after another.
 #[test]
 fn clusters_replace_members_that_are_lost_for_good() {
