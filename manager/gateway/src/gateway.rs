@@ -15,7 +15,7 @@ use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
 use crate::state::Catalogs;
 use crate::state_dir::{StateDir, StateDirError};
-use crate::tunnel::probes;
+use crate::tunnel::{deposed_hosts, probes};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -60,6 +60,7 @@ impl Gateway {
             stopping,
             cancels,
             foreign_cancels: Default::default(),
+            silent_hosts: deposed_hosts::silent_hosts(),
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
             catalogs,
@@ -76,6 +77,7 @@ impl Gateway {
                 shared.put_cuts(cuts);
             }
         }));
+        tokio::spawn(deposed_hosts::follow(shared.routes.subscribe(), shared.silent_hosts.clone()));
         let (mut feed, requests) = RoutesFeed::new(shared.clone(), state_dir)?;
         feed.resume().await;
         let (finish, finished) = oneshot::channel();

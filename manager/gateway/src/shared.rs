@@ -19,6 +19,7 @@ use crate::routing_table::{Cluster, RouteTable};
 use crate::state::Catalogs;
 use crate::tls::distrust::note_distrust;
 use crate::tunnel::cancels::CancelForwarder;
+use crate::tunnel::deposed_hosts::SilentHosts;
 use pgstead_types::routes::Distrusting;
 use pgstead_types::{ClusterId, WallTime};
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ pub struct Shared {
     pub stopping: watch::Sender<Stopping>,
     pub cancels: CancelKeys,
     pub foreign_cancels: CancelForwarder,
+    pub silent_hosts: SilentHosts,
     pub snapshots: SharedSnapshots,
     pub addresses: Arc<Board>,
     pub admission: Admission,

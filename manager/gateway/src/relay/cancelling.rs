@@ -12,7 +12,8 @@ const WAITING_MAX: usize = 8;
 /// A cancel request on its way.
 pub struct Cancelling {
     step: Step,
-    receipts: Vec<CancelReceipt>,
+    /// Their cancel connections stay open until these are dropped.
+    _receipts: Vec<CancelReceipt>,
     /// Requests that came later. This one may have reached Postgres too early for them.
     waiting: Vec<CancelReceipt>,
 }
@@ -26,7 +27,7 @@ enum Step {
 impl Cancelling {
     pub fn begin(connecting: Connecting, receipts: Vec<CancelReceipt>, watch: &mut CommitWatch) -> Self {
         watch.on_cancel_begins();
-        Self { step: Step::Connecting(connecting), receipts, waiting: Vec::new() }
+        Self { step: Step::Connecting(connecting), _receipts: receipts, waiting: Vec::new() }
     }
 
     pub fn add_waiting(&mut self, receipts: Vec<CancelReceipt>) {
@@ -54,10 +55,10 @@ impl Cancelling {
 }
 
 /// A client may cancel and disconnect at once. Its statement must still stop. The backend never reaches a safe point, so it serves no
-/// other client.
+/// other client. The cancel connections close at once, because their session has ended, and its member may be silent.
 impl Drop for Cancelling {
     fn drop(&mut self) {
-        let (step, receipts) = (std::mem::replace(&mut self.step, Step::Ended), std::mem::take(&mut self.receipts));
+        let step = std::mem::replace(&mut self.step, Step::Ended);
         if matches!(step, Step::Ended) {
             return;
         }
@@ -71,7 +72,6 @@ impl Drop for Cancelling {
             if let Some(delivering) = delivering {
                 delivering.await;
             }
-            drop(receipts);
         });
     }
 }

@@ -61,5 +61,5 @@ pub async fn serve(
 async fn pass(shared: Arc<Shared>, passage: Box<Passage>) {
     let mut stopping = shared.stopping.subscribe();
     let stopped = async { drop(stopping.wait_for(|stopping| *stopping == Stopping::Now).await) };
-    passage.run(shared.watches.subscribe(&shared.routes, None), stopped).await;
+    passage.run(shared.watches.subscribe(&shared.routes, None), shared.silent_hosts.subscribe(), stopped).await;
 }

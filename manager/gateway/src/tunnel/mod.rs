@@ -5,6 +5,7 @@
 
 pub mod cancels;
 pub mod choice;
+pub mod deposed_hosts;
 pub mod handshake;
 pub mod header;
 pub mod passage;

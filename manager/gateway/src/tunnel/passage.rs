@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
 pub struct Passage {
@@ -40,8 +41,13 @@ pub async fn dial_first(
 }
 
 impl Passage {
-    /// Returns when the last gateway has closed the tunnel, its line is cut, or `stopped` returns.
-    pub async fn run(self: Box<Self>, mut routes: watch::Receiver<Arc<RouteTable>>, stopped: impl Future<Output = ()>) {
+    /// Returns when the last gateway has closed the tunnel, its host is silent, or `stopped` returns.
+    pub async fn run(
+        self: Box<Self>,
+        mut routes: watch::Receiver<Arc<RouteTable>>,
+        mut silent_hosts: broadcast::Receiver<NodeId>,
+        stopped: impl Future<Output = ()>,
+    ) {
         let Self { mut client, mut tunnel, last_gateway, _slot } = *self;
         let is_cut = {
             let (mut requests, mut to_client) = client.split();
@@ -58,11 +64,21 @@ impl Passage {
                 };
                 routes.wait_for(is_lost).await.is_ok()
             };
+            let is_silent = async {
+                loop {
+                    match silent_hosts.recv().await {
+                        Ok(node) if node == last_gateway => break true,
+                        Ok(_) | Err(RecvError::Lagged(_)) => {}
+                        Err(RecvError::Closed) => break false,
+                    }
+                }
+            };
             tokio::select! {
                 _ = tokio::io::copy(&mut answers, &mut to_client) => false,
                 () = upwards => false,
                 () = stopped => false,
                 is_cut = cut => is_cut,
+                is_silent = is_silent => is_silent,
             }
         };
         if is_cut {

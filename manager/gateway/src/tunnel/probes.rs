@@ -136,8 +136,12 @@ fn find_needed_port(table: &RouteTable, node: NodeId) -> Option<u16> {
 
 /// Whether the host's kernel accepts or refuses a connection in time.
 pub async fn host_answers(table: &RouteTable, node: NodeId) -> bool {
-    let listed = table.network.directory.nodes.get(&node).filter(|listed| !listed.is_edge);
-    let Some((listed, port)) = listed.zip(find_needed_port(table, node)) else { return false };
+    let Some(port) = find_needed_port(table, node) else { return false };
+    port_answers(table, node, port).await
+}
+
+pub async fn port_answers(table: &RouteTable, node: NodeId, port: u16) -> bool {
+    let Some(listed) = table.network.directory.nodes.get(&node).filter(|listed| !listed.is_edge) else { return false };
     let connect = TcpStream::connect((listed.host.as_str(), port));
     match tokio::time::timeout(2 * round_trip(table, node) + SLACK, connect).await {
         Ok(Ok(_)) => true,

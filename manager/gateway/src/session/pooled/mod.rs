@@ -18,7 +18,7 @@ use driver::Driver;
 use leasing::{Lease, Search};
 use pgstead_types::Tick;
 use pgstead_types::routes::session_list::Obstacle;
-use probing::Lost;
+use probing::{Lost, unless_deposed};
 use std::sync::atomic::Ordering;
 use transaction::{Ran, not_prepared};
 
@@ -156,8 +156,9 @@ impl Driver {
         if let Some(reset) = shared.plan_reset(&self.tenant, &self.told, self.folding()) {
             return Ok(reset);
         }
-        let folding = self.folding();
-        Box::pin(shared.reset(&mut self.tenant, folding)).await?;
+        let (folding, leads) = (self.folding(), shared.backend.target.leads);
+        let resetting = Box::pin(unless_deposed(&session.login, leads, shared.reset(&mut self.tenant, folding)));
+        resetting.await.map_err(|_| ResetError::Lost)??;
         session.relay.say(&shared.backend.parameters.changes_since(&self.told));
         self.told.clone_from(&shared.backend.parameters);
         Ok(Reset::Done)

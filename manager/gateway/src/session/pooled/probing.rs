@@ -4,9 +4,12 @@ use super::driver::Driver;
 use crate::backend::Backend;
 use crate::pool::SharedBackend;
 use crate::protocol::messages::{Oid, function_call};
-use crate::session::client::Session;
+use crate::routing_table::Cluster;
+use crate::session::client::{Login, Session};
+use crate::session::member_search::until_not;
 use crate::state::{self, Depth, ProbeError, Probing, SessionState};
-use pgstead_types::Tick;
+use pgstead_types::routes::sessions::LeaderPhase;
+use pgstead_types::{Epoch, Tick};
 use std::time::Duration;
 
 /// `current_setting(text, boolean)`.
@@ -33,14 +36,31 @@ pub async fn recover<T>(
     }
 }
 
+/// Runs the gateway's own request on a backend. If that is of the leader of the epoch `leads`, the wait ends with a failover, because
+/// that leader may be silent. A planned change lets its leader answer.
+pub async fn unless_deposed<T>(login: &Login, leads: Option<Epoch>, work: impl Future<Output = T>) -> Result<T, Lost> {
+    let Some(epoch) = leads else { return Ok(work.await) };
+    let may_answer =
+        |cluster: &Cluster| cluster.route.epoch == epoch || cluster.phase(Tick::now()) == Some(LeaderPhase::Draining);
+    tokio::select! {
+        biased;
+        done = work => Ok(done),
+        () = until_not(&login.shared, login.cluster, may_answer) => Err(Lost),
+    }
+}
+
 impl Driver {
     /// `None` if the state is unknown. The signals stay raised meanwhile, so the caller must look at the routes before it goes on.
     pub async fn probe(&mut self, session: &mut Session, backend: &mut Backend) -> Result<Option<SessionState>, Lost> {
         let (login, mut to_client) = (&session.login, Vec::new());
         let (catalogs, database) = (&login.shared.catalogs, &login.visitor.startup.database);
         let probing = Probing { catalogs, cluster: &session.cluster, database, depth: Depth::Pool };
-        let probed = state::probe(backend, &mut self.tracker, probing, &mut to_client).await;
-        let state = recover(backend, probed, &mut to_client).await;
+        let leads = backend.target.leads;
+        let work = async {
+            let probed = state::probe(backend, &mut self.tracker, probing, &mut to_client).await;
+            recover(backend, probed, &mut to_client).await
+        };
+        let state = unless_deposed(login, leads, work).await?;
         session.relay.say(&to_client);
         state
     }
@@ -58,8 +78,12 @@ impl Driver {
             return Ok(Some(Vec::new()));
         }
         let mut to_client = Vec::new();
-        let asked = state::ask_quickly(&mut shared.backend, &calls, &mut to_client).await;
-        let shown = recover(&mut shared.backend, asked, &mut to_client).await;
+        let leads = shared.backend.target.leads;
+        let work = async {
+            let asked = state::ask_quickly(&mut shared.backend, &calls, &mut to_client).await;
+            recover(&mut shared.backend, asked, &mut to_client).await
+        };
+        let shown = unless_deposed(&session.login, leads, work).await?;
         session.relay.say(&to_client);
         shown
     }
@@ -88,12 +112,12 @@ impl Driver {
         let (login, mut unseen) = (&session.login, Vec::new());
         self.catalog_read = Some((Tick::now(), login.shared.pools.schema_changes()));
         self.lacks_catalog = true;
-        let read = login
-            .shared
-            .catalogs
-            .current(backend, &session.cluster, &login.visitor.startup.database, &mut unseen)
-            .await;
-        if let Some(catalog) = recover(backend, read, &mut unseen).await? {
+        let (cluster, database, leads) = (&session.cluster, &login.visitor.startup.database, backend.target.leads);
+        let work = async {
+            let read = login.shared.catalogs.current(backend, cluster, database, &mut unseen).await;
+            recover(backend, read, &mut unseen).await
+        };
+        if let Some(catalog) = unless_deposed(login, leads, work).await?? {
             self.tracker.set_catalog(catalog);
             self.lacks_catalog = false;
         }
