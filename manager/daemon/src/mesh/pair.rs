@@ -3,6 +3,8 @@
 //! WireGuard accepts a source address only from the peer that it would send to, so both ends must use the same path. The end with the
 //! lower number chooses, and every probe on every path repeats the choice. Silence on all paths changes no path: the peer's daemon may be
 //! down while its device, its gateway and its Postgres work on.
+//!
+//! A pair that no cluster needs *rests* once it is proven: it sends no probes, and only the checks over TCP watch it.
 
 use super::probe::{DIRECT, Numbers, Probe};
 use pgstead_types::Tick;
@@ -18,6 +20,8 @@ const LARGE_SILENT_AFTER: Duration = Duration::from_secs(3);
 const RETURN_AFTER: Duration = Duration::from_secs(5);
 /// A path has failed only if the peer has sent this many later rounds. When a daemon stops, its last probes arrive later on longer paths.
 const ROUNDS_MISSED: u64 = 3;
+/// Both ends say for this long that they may rest, so that each has heard the other.
+const REST_AFTER: Duration = Duration::from_secs(1);
 const CHECK_PROVEN_EVERY: Duration = Duration::from_secs(5);
 const CHECK_UNPROVEN_EVERY: Duration = Duration::from_millis(500);
 
@@ -58,6 +62,9 @@ pub struct Pair {
     is_checking: bool,
     paths: BTreeMap<u8, Path>,
     newest: Option<(Tick, Probe)>,
+    pub is_needed: bool,
+    /// Since when both ends have said that they may rest.
+    agreed_since: Option<Tick>,
 }
 
 fn is_within(at: Option<Tick>, time: Duration, now: Tick) -> bool {
@@ -67,7 +74,18 @@ fn is_within(at: Option<Tick>, time: Duration, now: Tick) -> bool {
 impl Pair {
     pub fn new(end: End, path: u8, carries_traffic: bool) -> Self {
         let paths = BTreeMap::new();
-        Self { end, path, carries_traffic, reached: None, checked_at: None, is_checking: false, paths, newest: None }
+        Self {
+            end,
+            path,
+            carries_traffic,
+            reached: None,
+            checked_at: None,
+            is_checking: false,
+            paths,
+            newest: None,
+            is_needed: true,
+            agreed_since: None,
+        }
     }
 
     pub fn on_probe(&mut self, path: u8, probe: Probe, has_full_size: bool, now: Tick) {
@@ -96,6 +114,9 @@ impl Pair {
 
     /// `may_carry` says that the record has both nodes as changed over.
     pub fn decide(&mut self, relays: &[u8], may_carry: bool, now: Tick) {
+        if self.rests(now) {
+            return;
+        }
         self.judge_paths(now);
         let said = self.said(now);
         self.path = match self.end {
@@ -104,6 +125,19 @@ impl Pair {
         };
         // The peer may have a newer record. A strict reverse-path filter drops packets for as long as only one end has changed over.
         self.carries_traffic |= self.is_proven() && (may_carry || said.is_some_and(|said| said.carries_traffic));
+        let agree = self.may_rest() && said.is_some_and(|said| said.may_rest);
+        self.agreed_since = agree.then(|| self.agreed_since.unwrap_or(now));
+    }
+
+    fn may_rest(&self) -> bool {
+        !self.is_needed && self.carries_traffic && self.path == DIRECT && self.is_proven()
+    }
+
+    /// The rest ends when a cluster needs the pair, a check fails, or the peer probes again.
+    pub fn rests(&self, now: Tick) -> bool {
+        self.may_rest()
+            && self.newest.is_some_and(|(_, probe)| probe.may_rest)
+            && self.agreed_since.is_some_and(|since| now.since(since) >= REST_AFTER)
     }
 
     fn judge_paths(&mut self, now: Tick) {
@@ -155,6 +189,7 @@ impl Pair {
             hears_large: heard(|path| path.large_heard_at, LARGE_SILENT_AFTER),
             path: self.path,
             carries_traffic: self.carries_traffic,
+            may_rest: self.may_rest(),
             ..Probe::default()
         }
     }

@@ -4,7 +4,7 @@ use pgstead_types::network::mesh::{MeshNode, MeshOffer};
 use pgstead_types::record::Record;
 use pgstead_types::{NodeId, RecoveryId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 /// Each relay costs a pair ten probes a second in each direction.
@@ -35,6 +35,9 @@ pub struct PlanNode {
     pub mesh: MeshNode,
     pub region: String,
     pub daemon_port: u16,
+    /// For a worker, the nodes that have a member of one of its clusters. `None` for a node that works with all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partners: Option<BTreeSet<NodeId>>,
 }
 
 impl IssuedPlan {
@@ -43,7 +46,10 @@ impl IssuedPlan {
         let deployment = record.deployment.as_ref()?;
         let node = |(id, mesh): (NodeId, MeshNode)| {
             let node = record.nodes.get(&id)?;
-            Some((id, PlanNode { mesh, region: node.region.clone(), daemon_port: node.port }))
+            Some((
+                id,
+                PlanNode { mesh, region: node.region.clone(), daemon_port: node.port, partners: partners(record, id) },
+            ))
         };
         let plan = record.mesh().map(|mesh| Plan {
             network: mesh.network,
@@ -62,7 +68,25 @@ impl IssuedPlan {
     }
 }
 
+/// With the shared port or a shared address, any gateway may relay sessions to any other.
+fn partners(record: &Record, node: NodeId) -> Option<BTreeSet<NodeId>> {
+    if record.is_keeper(node) || record.network.shared_port.is_some() || !record.network.addresses.is_empty() {
+        return None;
+    }
+    let members = record.clusters_on(node).flat_map(|(cluster, _)| cluster.members.values());
+    Some(members.map(|member| member.node).collect())
+}
+
 impl Plan {
+    /// Whether the two are workers that share no cluster. A node behind NAT keeps all its probes, because they hold the NAT open.
+    pub fn are_strangers(&self, one: NodeId, other: NodeId) -> bool {
+        let is_strange = |of: NodeId, to: NodeId| {
+            let node = self.nodes.get(&of).filter(|node| node.mesh.offer.endpoint.is_some());
+            node.and_then(|node| node.partners.as_ref()).is_some_and(|partners| !partners.contains(&to))
+        };
+        is_strange(one, other) && is_strange(other, one)
+    }
+
     pub fn offer_of(&self, node: NodeId) -> Option<&MeshOffer> {
         self.nodes.get(&node).map(|node| &node.mesh.offer)
     }
@@ -124,7 +148,10 @@ pub mod testing {
             let endpoint = region.is_lowercase().then_some((address, 7481).into());
             let offer = MeshOffer { public_key: format!("key{number}"), address, endpoint };
             let mesh = MeshNode { number, has_changed_over: true, offer };
-            (id(number), PlanNode { mesh, region: region.to_lowercase().to_string(), daemon_port: 7480 })
+            (
+                id(number),
+                PlanNode { mesh, region: region.to_lowercase().to_string(), daemon_port: 7480, partners: None },
+            )
         };
         let nodes = regions.chars().zip(1..).map(node).collect();
         Plan {

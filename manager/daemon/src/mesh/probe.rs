@@ -39,6 +39,8 @@ pub struct Probe {
     /// The path that the sender uses for the pair's traffic.
     pub path: u8,
     pub carries_traffic: bool,
+    /// The sender needs no probes of this pair. It is the first byte of the padding, which older builds leave zero.
+    pub may_rest: bool,
 }
 
 impl Probe {
@@ -48,6 +50,7 @@ impl Probe {
             message.extend(word.to_be_bytes());
         }
         message.extend([self.path, self.carries_traffic.into()]);
+        message.extend(self.may_rest.then_some(1u8));
         message.resize(bytes.max(SMALL_BYTES), 0);
         message
     }
@@ -62,7 +65,16 @@ impl Probe {
         let [session, round, hears, hears_large, reaches] = words;
         let &[path @ 0..=NODES_MAX, carries @ 0..=1] = rest.first_chunk::<2>()? else { return None };
         let (hears, hears_large, reaches) = (Numbers(hears), Numbers(hears_large), Numbers(reaches));
-        Some(Self { session, round, hears, hears_large, reaches, path, carries_traffic: carries == 1 })
+        Some(Self {
+            session,
+            round,
+            hears,
+            hears_large,
+            reaches,
+            path,
+            carries_traffic: carries == 1,
+            may_rest: rest.get(2) == Some(&1),
+        })
     }
 }
 

@@ -84,6 +84,7 @@ impl Tunnels {
         let plan = &self.plan;
         let has_changed_over = |id: &NodeId| plan.nodes.get(id).is_some_and(|node| node.mesh.has_changed_over);
         for (id, peer) in &mut self.peers {
+            peer.pair.is_needed = !plan.are_strangers(self.me, *id);
             peer.pair.decide(&peer.relays, has_changed_over(&self.me) && has_changed_over(id), now);
         }
         let since = |fault: Fault| (fault, self.faults.get(&fault).copied().unwrap_or(now));
@@ -94,7 +95,7 @@ impl Tunnels {
         let direct = self.peers.iter().filter(|(_, peer)| peer.pair.health(DIRECT) == PathHealth::Healthy);
         let reaches = direct.map(|(id, _)| plan.number(*id)).collect();
         let mut probes = Vec::new();
-        for (id, Peer { pair, relays }) in &self.peers {
+        for (id, Peer { pair, relays }) in self.peers.iter().filter(|(_, peer)| !peer.pair.rests(now)) {
             let message = Probe { session: self.session, round: self.round, reaches, ..pair.probe(now) }.encode(bytes);
             let number = plan.number(*id);
             let in_use = Some(pair.path).filter(|path| !relays.contains(path) && plan.numbered(*path).is_some());
@@ -171,12 +172,24 @@ impl Tunnels {
 mod tests {
     use super::*;
     use crate::mesh::plan::testing::{id, plan};
+    use std::collections::BTreeSet;
 
     /// Runs all nodes for ten seconds. `passes` gets the numbers of a probe's sender, first hop and receiver.
     fn run(regions: &str, passes: impl Fn(u8, u8, u8) -> bool) -> (Vec<Tunnels>, Tick) {
-        let (plan, count) = (plan(regions), regions.len() as u8);
-        let mut nodes = Vec::from_iter((1..=count).map(|n| Tunnels::new(id(n), plan.clone(), &BTreeMap::new(), 1)));
-        for now in (0..100).map(|round| Tick::from_millis(round * 100)) {
+        let mut nodes = start(&plan(regions));
+        go_on(&mut nodes, 0, passes);
+        (nodes, Tick::from_millis(10_000))
+    }
+
+    fn start(plan: &Plan) -> Vec<Tunnels> {
+        Vec::from_iter(plan.nodes.keys().map(|node| Tunnels::new(*node, plan.clone(), &BTreeMap::new(), 1)))
+    }
+
+    /// Returns the pairs of numbers that have sent a probe in the last round.
+    fn go_on(nodes: &mut [Tunnels], from_second: u64, passes: impl Fn(u8, u8, u8) -> bool) -> BTreeSet<(u8, u8)> {
+        let (plan, count, mut probing) = (nodes[0].plan.clone(), nodes.len() as u8, BTreeSet::new());
+        for now in (0..100).map(|round| Tick::from_millis(from_second * 1000 + round * 100)) {
+            probing.clear();
             for from in 1..=count {
                 let node = &mut nodes[usize::from(from) - 1];
                 for (peer, _, health) in node.begin_checks(now) {
@@ -185,13 +198,34 @@ mod tests {
                 }
                 for (address, message) in node.next_round(now) {
                     let [_, _, first, to] = address.octets();
+                    probing.insert((from.min(to), from.max(to)));
                     if passes(from, first, to) {
                         nodes[usize::from(to) - 1].on_datagram(plan.probe_address(first, from), &message, now);
                     }
                 }
             }
         }
-        (nodes, Tick::from_millis(10_000))
+        probing
+    }
+
+    #[test]
+    fn workers_probe_each_other_only_while_they_share_a_cluster_or_their_check_fails() {
+        let mut plan = plan("abcd");
+        (2..=4).for_each(|worker| plan.nodes.get_mut(&id(worker)).unwrap().partners = Some(BTreeSet::new()));
+        let (mut nodes, with_keeper) = (start(&plan), BTreeSet::from([(1, 2), (1, 3), (1, 4)]));
+        assert_eq!(go_on(&mut nodes, 0, |_, _, _| true), with_keeper);
+        assert!(nodes[1].seen().values().all(|tunnel| tunnel.is_proven && tunnel.carries_traffic));
+
+        // One end has the newer record.
+        plan.nodes.get_mut(&id(2)).unwrap().partners = Some([id(3)].into());
+        nodes[1].on_plan(&plan);
+        assert_eq!(go_on(&mut nodes, 10, |_, _, _| true), &with_keeper | &BTreeSet::from([(2, 3)]));
+        assert!(nodes[1].seen()[&id(3)].is_proven && nodes[2].seen()[&id(2)].is_proven);
+
+        nodes[2].on_checked(id(4), Reached::Nowhere, Tick::from_millis(20_000));
+        let is_cut = |one: u8, other: u8| (one.min(other), one.max(other)) == (3, 4);
+        assert!(go_on(&mut nodes, 20, |from, first, to| !is_cut(from, first) && !is_cut(first, to)).contains(&(3, 4)));
+        assert!(nodes[2].steering()[&id(4)].relay.is_some());
     }
 
     fn faults((nodes, now): &(Vec<Tunnels>, Tick)) -> Vec<Vec<Fault>> {
