@@ -264,6 +264,7 @@ impl MemberTask {
         seen.trust_serial = self.certificates.serial();
         (seen.volume_size, seen.wal_volume_size) = (self.growth.size(Part::Data), self.growth.size(Part::Wal));
         seen.conversion = self.upgrade.look(&self.context, &self.instance, cluster, &self.notes, &seen, wake).await;
+        self.upgrade.tidy(&self.instance, cluster, &seen, &mut self.removal, wake);
         seen.rest = self.rest.look(&self.context, &self.instance, cluster, &seen, wake.clone()).await;
         seen.refusing = self.refusing();
         seen

@@ -6,3 +6,4 @@ pub mod control_data;
 pub mod directory_copy;
 pub mod promotion_file;
 pub mod slot_copies_file;
+pub mod sync;

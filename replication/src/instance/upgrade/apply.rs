@@ -3,12 +3,13 @@
 use super::delta::{Delta, Manifest};
 use super::outcome::UpgradeError;
 use super::seal::check_end;
-use super::table_files::{Listing, relation_of, sync_all};
+use super::table_files::{Listing, relation_of};
 use super::workspace::{Converted, NewVersion, clear_workspace, exchange_directories};
 use crate::instance::copy::checksums::set_checksums;
 use crate::instance::data_directory::create_data_directory;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
+use crate::instance::disk::sync::sync_all;
 use crate::instance::wal::timelines;
 use crate::instance::wal::wal_directory::link_wal_directory;
 use crate::instance::{Instance, InstanceConfig, InstanceError};

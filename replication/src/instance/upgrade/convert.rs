@@ -27,6 +27,9 @@ use pgstead_types::report::CleanStop;
 use pgstead_types::upgrades::CarriedSlot;
 use std::io;
 
+/// Most of the time for a small database is the start of its session, so several are read at once.
+const SESSIONS_MAX: usize = 3;
+
 /// The state of the old cluster that `pg_upgrade` does not carry.
 struct Carried {
     /// The statement that gives the bootstrap superuser its attributes back.
@@ -60,7 +63,9 @@ impl Instance {
         if let Some(seal) = seal {
             self.await_seal(seal).await?;
         }
-        let carried = Carried::read(&config, new).await?;
+        // The restartpoint leaves the stop nothing to write.
+        let flush = async { Ok::<_, UpgradeError>(Session::shared(&config).await?.checkpoint().await?) };
+        let (carried, ()) = tokio::try_join!(Carried::read(&config, new), flush)?;
         self.stop(StopMode::Fast, STEP_TIME_MAX).await?;
         if let Some(seal) = seal {
             self.stop_at_seal(seal).await?;
@@ -69,9 +74,9 @@ impl Instance {
         mark_partial(&config, "upgrade").await?;
         private_server::configure(&config, &control).await?;
         private_server::configure(&staged, &control).await?;
-        // At the seal, the end of recovery must change no table either. Elsewhere it replays WAL.
+        // At the seal, the end of recovery must change no table either, so it needs no sync. Elsewhere it replays WAL.
         let sealed_files = list(&config).await?;
-        end_recovery(&config).await?;
+        end_recovery(&config, if seal.is_some() { "fsync=off" } else { "fsync=on" }).await?;
         let old_files = if seal.is_some() { sealed_files } else { list(&config).await? };
 
         let linked = LinkedTablespaces::unfold(&config).await?;
@@ -132,6 +137,16 @@ impl Instance {
     }
 }
 
+impl CarriedDatabase {
+    async fn read(config: &InstanceConfig, new: &NewVersion, database: Database) -> Result<Self, InstanceError> {
+        let old = Session::open(config, &database.name).await?;
+        let has_statistics =
+            new.major < statistics::CARRIED_BY_PG_UPGRADE_SINCE && statistics::export(&old, config, &database).await?;
+        let (subscriptions, collations) = (subscriptions::read(&old).await?, collations::used(&old).await?);
+        Ok(Self { database, has_statistics, subscriptions, collations })
+    }
+}
+
 impl Carried {
     /// Also repeats the checks whose result may have changed since the preparation.
     async fn read(config: &InstanceConfig, new: &NewVersion) -> Result<Self, UpgradeError> {
@@ -139,14 +154,13 @@ impl Carried {
         let mut obstacles = checks::check_cluster(&shared).await?;
         let superuser = "SELECT format('UPDATE pg_authid SET rolcanlogin = %L WHERE oid = 10', rolcanlogin) FROM pg_roles WHERE oid = 10";
         let superuser = shared.run("read the bootstrap superuser", superuser).await?.concat();
-        let mut databases = Vec::new();
-        for database in shared.databases().await? {
-            let old = Session::open(config, &database.name).await?;
-            let has_statistics = new.major < statistics::CARRIED_BY_PG_UPGRADE_SINCE
-                && statistics::export(&old, config, &database).await?;
-            let (subscriptions, collations) = (subscriptions::read(&old).await?, collations::used(&old).await?);
+        let (listed, mut databases) = (shared.databases().await?, Vec::<CarriedDatabase>::new());
+        for some in listed.chunks(SESSIONS_MAX) {
+            let reading: Vec<_> = some.iter().map(|one| CarriedDatabase::read(config, new, one.clone())).collect();
+            databases.extend(futures::future::try_join_all(reading).await?);
+        }
+        for CarriedDatabase { database, subscriptions, .. } in &databases {
             obstacles.extend(subscriptions.iter().filter_map(|found| found.obstacle(&database.name)));
-            databases.push(CarriedDatabase { database, has_statistics, subscriptions, collations });
         }
         refuse_if_any(obstacles)?;
         Ok(Self { superuser, databases })
@@ -188,7 +202,7 @@ async fn list(config: &InstanceConfig) -> Result<Listing, InstanceError> {
 }
 
 /// Gives a stopped standby the clean shutdown of a primary, which `pg_upgrade` requires. No worker starts in single-user mode.
-async fn end_recovery(config: &InstanceConfig) -> Result<(), InstanceError> {
+async fn end_recovery(config: &InstanceConfig, fsync: &str) -> Result<(), InstanceError> {
     remove_signals(config).await?;
     // pg_upgrade would check and carry this member's copies of slots. The old leader has the originals.
     let slots = config.data_dir.join("pg_replslot");
@@ -197,7 +211,7 @@ async fn end_recovery(config: &InstanceConfig) -> Result<(), InstanceError> {
     })
     .await?;
     let args =
-        ["--single", "-D", &config.data_dir.to_string_lossy(), "-c", "exit_on_error=on", "-c", "fsync=on", "template1"];
+        ["--single", "-D", &config.data_dir.to_string_lossy(), "-c", "exit_on_error=on", "-c", fsync, "template1"];
     // pg_upgrade logs in as the bootstrap superuser, which an administrator may have locked.
     let unlock = "SET search_path = pg_catalog\n\
                   UPDATE pg_authid SET rolcanlogin = true, rolsuper = true WHERE oid = 10 AND NOT (rolcanlogin AND rolsuper)\n";

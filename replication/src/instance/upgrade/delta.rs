@@ -2,13 +2,14 @@
 //! deltas, so later versions must still read this format.
 
 use crate::atomic_files;
+use crate::instance::disk::sync::begin_writing;
 use crate::user::RunAs;
 use pgstead_nofollow as fs;
 use pgstead_types::report::CleanStop;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 pub(super) const FORMAT: u32 = 1;
@@ -88,9 +89,33 @@ impl Delta {
         for (name, bytes) in &self.manifest.files {
             let mut file = fs::create_new(data_dir.join(name))?;
             atomic_files::give_to(&file, owner)?;
-            copy_exactly(&mut self.contents, &mut file, *bytes)?;
+            if name.starts_with("pg_wal/") {
+                copy_exactly(&mut self.contents, &mut WithHoles(&mut file), *bytes)?;
+                file.set_len(*bytes)?;
+            } else {
+                copy_exactly(&mut self.contents, &mut file, *bytes)?;
+            }
+            begin_writing(&file);
         }
         Ok(())
+    }
+}
+
+/// Skips zeros. They fill most of the first WAL segment, and nothing is ever appended to that: the promotion begins a new file.
+struct WithHoles<'a>(&'a mut fs::File);
+
+impl Write for WithHoles<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        static ZEROS: [u8; 8192] = [0; 8192];
+        if bytes.chunks(ZEROS.len()).all(|page| page == &ZEROS[..page.len()]) {
+            self.0.seek(SeekFrom::Current(i64::try_from(bytes.len()).map_err(io::Error::other)?))?;
+            return Ok(bytes.len());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 
@@ -153,6 +178,22 @@ mod tests {
             // With a matching hash the parser sees the damage, and must not panic.
             let _ = Delta::open(&path, &hash(&fs::open(&path).unwrap()).unwrap().0);
         }
+    }
+
+    #[test]
+    fn the_zeros_of_a_segment_are_read_back_but_not_written() {
+        use std::os::unix::fs::MetadataExt;
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut segment = vec![0_u8; 4 << 20];
+        (segment[0], segment[1 << 20]) = (1, 2);
+        fs::create_dir(from.path().join("pg_wal")).unwrap();
+        fs::write(from.path().join("pg_wal/s"), &segment).unwrap();
+        let manifest = STORED.replace(r#"["base"]"#, r#"["pg_wal"]"#).replace(r#""b":0"#, r#""pg_wal/s":4194304"#);
+        let (path, sha256) = written(from.path(), &manifest);
+        Delta::open(&path, &sha256).unwrap().unpack(to.path(), RunAs::myself()).unwrap();
+        let unpacked = to.path().join("pg_wal/s");
+        assert!(fs::read(&unpacked).unwrap() == segment);
+        assert!(fs::metadata(&unpacked).unwrap().blocks() * 512 < 1 << 20);
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod outcome;
 mod pg_upgrade;
 pub mod prepare;
 pub mod private_server;
+mod quick_programs;
 mod seal;
 mod session;
 pub mod slots;

@@ -2,6 +2,7 @@
 
 use super::outcome::{Obstacle, UpgradeError};
 use super::private_server::{PORT, QuitOnDrop};
+use super::quick_programs;
 use super::session::STEP_TIME_MAX;
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::disk::blocking_io::on_disk;
@@ -29,6 +30,7 @@ pub(super) async fn run(old: &InstanceConfig, staged: &InstanceConfig, superuser
     let mut programs = staged.programs();
     let old_bin_dir = programs.admit_old_version(&old.programs());
     for (side, config, bin_dir) in [("old", old, &old_bin_dir), ("new", staged, &staged.bin_dir)] {
+        let bin_dir = quick_programs::find(old, config).unwrap_or_else(|| bin_dir.clone());
         args.extend([format!("--{side}-bindir={}", bin_dir.display()), format!("--{side}-port={PORT}")]);
         // The search for left-over programs needs the directory as a word of its own.
         args.extend([format!("--{side}-datadir"), config.data_dir.to_string_lossy().into_owned()]);

@@ -5,7 +5,7 @@ use super::outcome::{LISTED_MAX, Obstacle, UpgradeError, refuse_if_any};
 use super::private_server::{self, PrivateServer};
 use super::session::{STEP_TIME_MAX, Session};
 use super::workspace::{NewVersion, clear_workspace, read_note, write_note};
-use super::{checks, subscriptions};
+use super::{checks, quick_programs, subscriptions};
 use crate::atomic_files::{self, Survives};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::wal::wal_directory::finish_wal_link;
@@ -100,6 +100,9 @@ impl Instance {
         server.stop().await?;
         refuse_if_any(obstacles)?;
 
+        quick_programs::install(&config, &staged).await?;
+        // The stop in the pause then has fewer pages to write.
+        old.checkpoint().await?;
         let flushed = staged.data_dir.clone();
         on_disk("sync", &staged.data_dir, move || super::table_files::Listing::of(&flushed)?.sync(&flushed)).await?;
         let prepared = Prepared { new: new.clone(), origin, collations };

@@ -54,6 +54,10 @@ impl Session {
         self.rows(doing, query).await?.pop().ok_or(InstanceError::SqlAnswer { doing, answer: "no row".to_string() })
     }
 
+    pub async fn checkpoint(&self) -> Result<(), InstanceError> {
+        self.run("write a checkpoint", "CHECKPOINT").await.map(drop)
+    }
+
     pub async fn databases(&self) -> Result<Vec<Database>, InstanceError> {
         let query =
             "SELECT oid::int8, datname AS name FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 2";

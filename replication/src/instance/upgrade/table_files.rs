@@ -1,15 +1,13 @@
 //! Lists a data directory, and tells the relations that `pg_upgrade` has linked from the files that it has written. Since Postgres 15 a
 //! linked file has the same path in both data directories, apart from the version's directory in a tablespace.
 
+use crate::instance::disk::sync::sync_all;
 use pgstead_nofollow as fs;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-
-/// A file system commits concurrent fsyncs together, and an empty cluster has a thousand files.
-const SYNC_THREADS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct FileSeen {
@@ -95,17 +93,6 @@ impl Listing {
     pub fn sync(&self, data_dir: &Path) -> io::Result<()> {
         sync_all(data_dir, &self.files.keys().collect::<Vec<_>>(), &self.directories)
     }
-}
-
-pub(super) fn sync_all(data_dir: &Path, files: &[&String], directories: &[String]) -> io::Result<()> {
-    let sync = |share: &[&String]| share.iter().try_for_each(|file| fs::open(data_dir.join(file))?.sync_all());
-    std::thread::scope(|scope| {
-        let shares = files.chunks(files.len().div_ceil(SYNC_THREADS).max(1));
-        let threads: Vec<_> = shares.map(|share| scope.spawn(move || sync(share))).collect();
-        threads.into_iter().try_for_each(|thread| thread.join().expect("syncing does not panic"))
-    })?;
-    directories.iter().try_for_each(|directory| fs::open_dir(data_dir.join(directory))?.sync_all())?;
-    fs::open_dir(data_dir)?.sync_all()
 }
 
 #[cfg(test)]

@@ -90,10 +90,14 @@ impl Instance {
         Ok(on_disk("remove", &delta.clone(), move || atomic_files::remove(&delta).map(drop)).await?)
     }
 
-    /// Removes the old version's data directory if a killed daemon has left it. Its hard links would keep the space of dropped tables.
+    /// Removes the old version's data directory, whose hard links would keep the space of dropped tables. Call it after the pause, in
+    /// which it would compete for the disk.
     pub async fn remove_old_catalogs(&self) -> Result<(), InstanceError> {
         let config = self.config();
-        if fs::exists(config.staging_dir()) && self.converted().is_some() {
+        let staged = fs::read_to_string(config.staging_dir().join("PG_VERSION")).unwrap_or_default();
+        // After a rewind, the note of the conversion names an earlier incarnation.
+        let is_older = staged.trim().parse().is_ok_and(|major: u16| major < config.major);
+        if is_older || (fs::exists(config.staging_dir()) && self.converted().is_some()) {
             clear_workspace(&config).await
         } else {
             Ok(())
@@ -114,7 +118,8 @@ impl Instance {
         Ok(converted)
     }
 
-    /// Makes the staged data directory, which must be synced, this member's complete data.
+    /// Makes the staged data directory, which must be synced, this member's complete data. The old one stays for
+    /// [`Instance::remove_old_catalogs`].
     pub(super) async fn adopt_staged(&self, new: &NewVersion, converted: &Converted) -> Result<(), InstanceError> {
         let config = self.config().of_version(new);
         if !fs::exists(config.marker()) {
@@ -124,13 +129,7 @@ impl Instance {
         let note = (config.incarnation, converted.clone());
         write_note(&config, config.beside_data("converted"), note, Survives::PowerLoss).await?;
         mark_complete(&config).await?;
-        self.set_config(config.clone());
-        // Clients are waiting, and need not wait for this. `remove_old_catalogs` repeats it.
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = remove_directories(&config) {
-                tracing::warn!(member = %config.incarnation, %error, "the old version's catalog files were not removed");
-            }
-        });
+        self.set_config(config);
         Ok(())
     }
 }

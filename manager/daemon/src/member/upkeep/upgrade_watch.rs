@@ -46,14 +46,6 @@ impl UpgradeWatch {
         wake: &Arc<Notify>,
     ) -> Option<Box<ConversionSeen>> {
         let Some(conversion) = cluster.conversion.as_ref().filter(|it| it.stage != UpgradeStage::Ended) else {
-            if cluster.conversion.is_some()
-                && seen.identity().is_some()
-                && !std::mem::replace(&mut self.has_tidied, true)
-                && let Ok(instance) = instance.on_host()
-                && let Err(error) = instance.remove_old_catalogs().await
-            {
-                tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot remove the old version's files");
-            }
             let record = context.consensus.record();
             let handover = self.hand_over(context, instance, record.running_upgrade_of(cluster.id)?, seen, wake).await;
             return Some(Box::new(ConversionSeen { handover, ..ConversionSeen::default() }));
@@ -65,6 +57,32 @@ impl UpgradeWatch {
             report.obstacles.extend(self.analyzed.iter().flatten().cloned());
         }
         Some(Box::new(report))
+    }
+
+    /// Removes the old version's files, once the pause is over. No step replaces the data while `removal` runs.
+    pub fn tidy(
+        &mut self,
+        instance: &Arc<AnyInstance>,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+        removal: &mut Periodic<()>,
+        wake: &Arc<Notify>,
+    ) {
+        let Some(conversion) = cluster.conversion.as_ref().filter(|_| !self.has_tidied) else { return };
+        let is_paused = conversion.stage <= UpgradeStage::Converted || conversion.stage == UpgradeStage::Opening;
+        let is_converted = seen.identity().is_some_and(|data| data.postgres_major == conversion.to_major);
+        if is_paused || !is_converted || !cluster.has_stable_roles() || !removal.is_due(Duration::ZERO) {
+            return;
+        }
+        self.has_tidied = true;
+        let (instance, cluster) = (instance.clone(), cluster.spec.name.clone());
+        removal.start(Some(wake), async move {
+            if let Ok(instance) = instance.on_host()
+                && let Err(error) = instance.remove_old_catalogs().await
+            {
+                tracing::warn!(%cluster, error = %chain(&error), "cannot remove the old version's files");
+            }
+        });
     }
 
     async fn hand_over(
