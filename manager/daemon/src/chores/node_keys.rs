@@ -57,7 +57,7 @@ impl Chore for NodeKeys {
             tracing::info!(%why, "a change of the key list is not recorded yet");
         }
         self.logged_reasons = reasons;
-        Some(Next::after(CHECK_EVERY))
+        Some(Next::after(crate::host::pace::calc_next_beat(CHECK_EVERY)))
     }
 }
 

@@ -45,7 +45,7 @@ impl Chore for Notices {
                 return Some(Next::after(PAUSE_MIN));
             }
         }
-        Some(Next::after(pause))
+        Some(Next::after(pause.saturating_sub(PAUSE_MIN) + crate::host::pace::calc_next_beat(PAUSE_MIN)))
     }
 }
 

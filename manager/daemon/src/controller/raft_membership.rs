@@ -115,7 +115,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, peers: Peers, lines: LineWa
                 record.nodes != nodes || record.keepers != keepers || record.survives() != survives
                     || record.maintenance.is_away(me) != goes || record.witness.is_some() != had_witness
             }) => if changed.is_err() { return },
-            () = tokio::time::sleep(if settled { CHECK_EVERY } else { CHECK_SOON }) => {}
+            () = tokio::time::sleep(if settled { crate::host::pace::calc_next_beat(CHECK_EVERY) } else { CHECK_SOON }) => {}
         }
     }
 }

@@ -72,7 +72,8 @@ async fn run(state: &Arc<State>, mut closed: mpsc::UnboundedReceiver<Closed>) {
 fn take_turn(state: &Arc<State>, log: &mut FindingsLog) -> Option<Duration> {
     let (number, planned, proposals, appeared) = state.with_term(|term, now| {
         state.take_turn(term, now);
-        term.turn_planned = term.agenda.next_turn().unwrap_or(now + TICK).clamp(now, now + TICK);
+        let latest = now + crate::host::pace::calc_next_beat(TICK);
+        term.turn_planned = term.agenda.next_turn().unwrap_or(latest).clamp(now, latest);
         (term.number, term.turn_planned, take(&mut term.proposals), take(&mut term.appeared))
     })?;
     log.write(state, &appeared);

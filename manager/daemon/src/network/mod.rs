@@ -20,4 +20,5 @@ pub mod reachability;
 pub mod round_trips;
 pub mod server;
 pub mod tls;
+mod whole_requests;
 pub mod witness;

@@ -9,6 +9,7 @@ use super::key_list::{KeyList, NotAPeer, Proof};
 use super::pulses::Pulses;
 use super::round_trips::RoundTrips;
 use super::tls;
+use super::whole_requests::WholeRequests;
 use crate::host::identity::NodeIdentity;
 use crate::host::saved_keys::SavedKeys;
 use crate::pki::presented::{Presented, PublicKey};
@@ -455,6 +456,7 @@ impl Peers {
                     .keep_alive_interval(FORWARD_PING_AFTER)
                     .keep_alive_timeout(FORWARD_PING_TIMEOUT);
             }
+            let tls = if lane == Lane::Raft { WholeRequests::joining(tls) } else { WholeRequests::passing(tls) };
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
             tasks::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), verdict));
             Ok(Link { sender, presented })

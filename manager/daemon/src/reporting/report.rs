@@ -7,6 +7,7 @@ use crate::backups::{Backups, status};
 use crate::controller::ControllerHandle;
 use crate::gateway::health::GatewayHealth;
 use crate::host::command;
+use crate::host::pace::calc_next_beat;
 use crate::lease::Leases;
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
@@ -84,7 +85,8 @@ impl Reporter {
             }
             // Count the interval from the start of the last report. Otherwise a distant node would report less often and be suspected
             // sooner.
-            let wait = if delivered { (begun + self.timing.heartbeat()).since(Tick::now()) } else { RETRY };
+            let every = self.timing.heartbeat();
+            let wait = if delivered { (begun + every).since(Tick::now()).min(calc_next_beat(every)) } else { RETRY };
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 () = self.reports.changed.notified() => {}

@@ -63,10 +63,12 @@ impl Software {
         reports: Reports,
         mut stop: watch::Receiver<bool>,
     ) {
-        let mut news = images.watch_news();
+        let (mut news, mut directories) = (images.watch_news(), Directories::new());
         loop {
             let installed = postgres.clone();
-            let mut seen = tasks::spawn_blocking(move || list_installed(&installed)).await.unwrap_or_default();
+            let list = tasks::spawn_blocking(move || (list_installed(&installed, &mut directories), directories));
+            let (mut seen, known) = list.await.unwrap_or_default();
+            directories = known;
             seen.containers = Some(images.observe().await);
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();
@@ -133,10 +135,17 @@ fn led_from(record: &Record, node: NodeId) -> impl Iterator<Item = (&ClusterReco
     })
 }
 
-fn list_installed(postgres: &BTreeMap<u16, PathBuf>) -> SoftwareSeen {
+/// The share and library directories for each real path of `pg_config`. Asking for them starts it twice.
+type Directories = BTreeMap<PathBuf, (PathBuf, PathBuf)>;
+
+fn list_installed(postgres: &BTreeMap<u16, PathBuf>, directories: &mut Directories) -> SoftwareSeen {
     let installations = postgres.iter().map(|(major, bin)| {
         let read = |(share, library): (PathBuf, PathBuf)| installation::read(Files::OfHost, &share, &library);
-        let found = command::postgres_directories(bin).map(read);
+        let found = bin.join("pg_config").canonicalize().ok().and_then(|program| {
+            let found = directories.get(&program).cloned().or_else(|| command::postgres_directories(bin))?;
+            directories.insert(program, found.clone());
+            Some(read(found))
+        });
         (*major, found.unwrap_or_default())
     });
     let locales = command::locales().unwrap_or_default();
