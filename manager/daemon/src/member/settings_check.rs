@@ -127,10 +127,12 @@ impl SettingsCheck {
         };
         let _turn = self.turn.lock().await;
         let trial = NodeTrial::new(programs, &self.scratch).map_err(failed)?;
+        let (replication, collations) =
+            tokio::join!(trial.replication_failure(&asked.address), trial.other_collations(&asked.collations));
         Ok(SourceVerdict {
-            replication_failure: trial.replication_failure(&asked.address).await.map_err(failed)?,
+            replication_failure: replication.map_err(failed)?,
             architecture: Some(std::env::consts::ARCH.to_string()),
-            other_collations: trial.other_collations(&asked.collations).await.map_err(failed)?,
+            other_collations: collations.map_err(failed)?,
         })
     }
 

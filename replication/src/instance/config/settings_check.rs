@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The time limit for checking settings with `postgres -C`. That takes about 40 ms, but preloaded libraries may make it slower.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
-/// The time limit for `initdb`, which creates a control file for the check if the cluster has none yet.
+/// The time limit for creating a control file for the check, if the cluster has none yet.
 const INITDB_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The result of a check of settings that Postgres has accepted.
@@ -77,6 +77,9 @@ impl SettingsTrial {
         })
         .await?;
         let data_dir = directory.join("data");
+        // `pg_resetwal` turns an empty control file into a valid one, in a tenth of the time of `initdb`. An image may lack it.
+        let resets = control.is_none() && pgstead_nofollow::exists(programs.file_of(Program::PgResetwal));
+        let control = control.or_else(|| resets.then(Vec::new));
         if control.is_none() {
             let data = data_dir.to_string_lossy().into_owned();
             let args = [
@@ -97,7 +100,7 @@ impl SettingsTrial {
             let write =
                 |name: &str, bytes: &[u8]| atomic_files::ensure(&data.join(name), bytes, owner, Survives::Processes);
             if let Some(control) = control {
-                for directory in ["", "global", "pg_wal"] {
+                for directory in ["", "global", "pg_wal", "pg_wal/archive_status", "pg_wal/summaries"] {
                     atomic_files::ensure_directory(&data.join(directory), owner)?;
                 }
                 write("global/pg_control", &control)?;
@@ -110,6 +113,11 @@ impl SettingsTrial {
             write("postgresql.auto.conf", b"")
         })
         .await?;
+        if resets {
+            let args = ["--force", "--pgdata", &data_dir.to_string_lossy()].map(str::to_string);
+            let run = programs.command(Program::PgResetwal, args);
+            run.deadline(INITDB_TIME_MAX).output().await.map_err(InstanceError::from)?;
+        }
         // Postgres computes `shared_memory_size` only after it has processed all other settings, and before it allocates memory.
         let args = ["-C", "shared_memory_size", "-D", &data_dir.to_string_lossy()].map(str::to_string);
         let run = programs.command(Program::Postgres, args).deadline(CHECK_TIME_MAX);

@@ -16,10 +16,19 @@ pub(crate) async fn set_checksums(
     on: bool,
     progress: CloneProgress<'_>,
 ) -> Result<(), InstanceError> {
+    run_with(config, &[if on { "--enable" } else { "--disable" }], progress).await
+}
+
+/// For data that is marked as unfinished, and that the caller syncs afterwards.
+pub(super) async fn enable_without_sync(config: &InstanceConfig) -> Result<(), InstanceError> {
+    run_with(config, &["--enable", "--no-sync"], &|_| {}).await
+}
+
+async fn run_with(config: &InstanceConfig, options: &[&str], progress: CloneProgress<'_>) -> Result<(), InstanceError> {
     let data_dir = config.data_dir.clone();
     on_disk("tidy the tablespaces of", &config.data_dir, move || tablespaces::remove_dropped(&data_dir)).await?;
-    let mode = if on { "--enable" } else { "--disable" };
-    let args = [mode, "--progress", "--pgdata", &config.data_dir.to_string_lossy()].map(str::to_string);
+    let mut args = ["--progress", "--pgdata", &config.data_dir.to_string_lossy()].map(str::to_string).to_vec();
+    args.extend(options.iter().map(|option| option.to_string()));
     let on_line = |line: &str| {
         if let Some(percent) = percent_in(line) {
             progress(percent);

@@ -1,11 +1,12 @@
 //! Makes the base backup of a foreign server fit to be a member's data: without the source's configuration, and with checksums.
 //! The directory is still marked as unfinished, so an interrupted run begins again with a new copy.
 
-use super::checksums::set_checksums;
+use super::checksums::{enable_without_sync, set_checksums};
 use crate::atomic_files::{self, Survives};
 use crate::instance::config::postgresql_conf::quoted;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
+use crate::instance::disk::sync::sync_tree;
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use crate::tablespaces;
@@ -33,13 +34,29 @@ const SOURCE_FILES: [&str; 15] = [
     "standby.signal",
 ];
 
-pub(crate) async fn adopt_foreign_copy(config: &InstanceConfig) -> Result<(), InstanceError> {
+/// Whether `pg_basebackup` has synced the files. If not, pages that get checksums reach the disk only once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Copied {
+    Synced,
+    Unsynced,
+}
+
+/// Afterwards all files are synced.
+pub(crate) async fn adopt_foreign_copy(config: &InstanceConfig, copied: Copied) -> Result<(), InstanceError> {
     let control = ControlData::read(config).await?;
     if !control.has_checksums {
         replay_to_consistency(config, &control).await?;
-        set_checksums(config, true, &|_| {}).await?;
+        match copied {
+            Copied::Synced => set_checksums(config, true, &|_| {}).await?,
+            Copied::Unsynced => enable_without_sync(config).await?,
+        }
     }
-    replace_configuration(config, vec![("postgresql.auto.conf", String::new())]).await
+    replace_configuration(config, vec![("postgresql.auto.conf", String::new())]).await?;
+    if copied == Copied::Unsynced {
+        let data_dir = config.data_dir.clone();
+        on_disk("sync", &config.data_dir, move || sync_tree(&data_dir)).await?;
+    }
+    Ok(())
 }
 
 /// `pg_checksums` needs a clean shutdown. This Postgres admits no client, writes no WAL, and exits at the end of the backup.
@@ -56,7 +73,7 @@ async fn replay_to_consistency(config: &InstanceConfig, control: &ControlData) -
         ("recovery_target", "immediate"),
         ("recovery_target_timeline", "current"),
         ("recovery_target_action", "shutdown"),
-        // `pg_checksums` syncs the whole directory afterwards.
+        // The whole directory is synced afterwards.
         ("fsync", "off"),
         ("min_wal_size", &wal_size),
         ("max_wal_size", &wal_size),

@@ -3,7 +3,7 @@
 use super::source_login::SourceLogin;
 use super::source_tablespaces::{SourceTablespaces, fold_copied};
 use crate::instance::copy::basebackup::pg_basebackup;
-use crate::instance::copy::foreign_copy::adopt_foreign_copy;
+use crate::instance::copy::foreign_copy::{Copied, adopt_foreign_copy};
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
@@ -31,10 +31,17 @@ impl Instance {
         mark_partial(&config, "copy of its source").await?;
         create_data_directory(&config).await?;
         let conninfo = format!("{} {} application_name=pgstead_copy", login.write(&config)?, line_words(COPY_PATIENCE));
-        match &tablespaces {
-            None => pg_basebackup(&config, &conninfo, &login.server.slot, Vec::new(), progress).await?,
+        // The manifest would be removed unread.
+        let mut options = vec!["--no-manifest".to_string()];
+        let copied = match &tablespaces {
+            None => {
+                pg_basebackup(&config, &conninfo, &login.server.slot, options, progress).await?;
+                Copied::Synced
+            }
             Some(tablespaces) => {
-                let (linked, options) = tablespaces.map(&config).await?;
+                let (linked, mappings) = tablespaces.map(&config).await?;
+                options.extend(mappings);
+                options.push("--no-sync".to_string());
                 let progress = |percent: u8| {
                     tablespaces.release();
                     progress(percent);
@@ -42,10 +49,11 @@ impl Instance {
                 pg_basebackup(&config, &conninfo, &login.server.slot, options, &progress).await?;
                 tablespaces.release();
                 fold_copied(&config, linked).await?;
+                Copied::Unsynced
             }
-        }
+        };
         finish_wal_link(&config).await?;
-        adopt_foreign_copy(&config).await?;
+        adopt_foreign_copy(&config, copied).await?;
         mark_complete(&config).await
     }
 }
