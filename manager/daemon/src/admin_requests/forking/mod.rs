@@ -2,6 +2,7 @@
 //! the fork.
 
 mod catch_up;
+mod scheduled_jobs;
 mod seeds;
 
 use super::in_progress::forks::{Begun, FORK_TIME_MAX};
@@ -74,7 +75,7 @@ impl NodeBackend {
             ForkOf::Member(member) => node_of(&held, *member)?,
             ForkOf::Snapshot(node, _) => *node,
         };
-        let (spec, secrets) = match becomes {
+        let (mut spec, secrets) = match becomes {
             Becomes::Itself => (fork_spec(&held.spec, &asked.name, asked.members), None),
             // A rollback keeps the replaced cluster's passwords and certificates, so that clients can still connect.
             Becomes::Source { .. } => (taker_spec(&held.spec, &asked.name), Some(held.secrets.clone())),
@@ -96,6 +97,9 @@ impl NodeBackend {
             _ => (held.postgres_major, None::<BTreeSet<NodeId>>),
         };
         let rehearses = held.planned.minor.upgrade.as_ref().is_some_and(|upgrade| Some(upgrade.fork) == asked.id);
+        if rehearses {
+            scheduled_jobs::stop_old_pg_cron(&mut spec, self.pg_cron_in_rehearsal(&held, first_node).as_deref());
+        }
         let is_repair = rehearses || !matches!(becomes, Becomes::Itself);
         let fork = |beside| PlacementRequest::Fork { of: source, first: first_node, major, beside, is_repair };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
