@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Each sample starts a backend. More at once would be a burst of load; fewer would let one slow member delay the others.
+/// More samples at once would be a burst of load; fewer would let one slow member delay the others.
 const AT_ONCE: usize = 4;
 const SIZE_PERIOD: Duration = Duration::from_secs(300);
 const PRUNE_PERIOD: Duration = Duration::from_secs(60);

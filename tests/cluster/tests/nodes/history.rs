@@ -213,3 +213,24 @@ mod long {
         Ok(())
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn samples_and_probes_need_neither_a_login_nor_a_plan_each() -> anyhow::Result<()> {
+    let bed = Bed::start_with(Setup { nodes: 2, ..sampling_every(700) }).await?;
+    bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
+    let (leader, standby) = (bed.leader_node("app").await?, bed.standbys("app").await?[0]);
+    // Only a session that has run a query before can execute it without preparing it.
+    let repeated = "SELECT FROM pg_stat_activity WHERE application_name = 'pgstead' AND query !~ 'PREPARE' \
+                    AND query ~ ('EXECUTE .[0-9]+: ' || $1)";
+    for (node, probe) in [(leader, "query the status of a primary"), (standby, "query the status of a standby")] {
+        let postgres = bed.superuser_on("app", node, "postgres").await?;
+        for doing in [probe, "read the statistics"] {
+            let is_repeated = async || match postgres.query(repeated, &[&doing]).await {
+                Ok(rows) if !rows.is_empty() => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+            bed.wait_for(doing, SOON, is_repeated).await?;
+        }
+    }
+    Ok(())
+}
