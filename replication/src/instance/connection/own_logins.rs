@@ -22,7 +22,7 @@ impl OwnLogins {
     }
 
     /// Includes the logins under way, which Postgres may have counted already.
-    pub(crate) fn count(&self) -> i64 {
+    pub fn count(&self) -> i64 {
         self.0.load(Ordering::SeqCst)
     }
 }
