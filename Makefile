@@ -196,6 +196,7 @@ BENCH = target/$(BUILD)/bench
 BESIDE ?=
 
 # Rounds of `bench-failover`: 20 take some fifteen minutes, 1 takes two. FAULTS=switchover,node_killed measures only those.
+# The fault node_cut_off runs only if FAULTS names it, and needs root.
 ROUNDS ?= 20
 FAULTS ?=
 
