@@ -5,7 +5,8 @@ use crate::error_chain::chain;
 use crate::network::calls::{Call, FOR_OPERATOR};
 use crate::tasks;
 use pgstead_api::backend::Rejected;
-use pgstead_types::record::Record;
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::upgrades::UpgradeStage;
 use pgstead_types::{MemberId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,13 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 pub enum Question {
     Versions { major: u16 },
     Check(MemberId),
+}
+
+/// Whether an import or a major upgrade still needs the disk. The copy of an installation takes a thousand syncs, so it comes afterwards.
+fn is_arriving(cluster: &ClusterRecord) -> bool {
+    let serves_from = |is_rehearsal| if is_rehearsal { UpgradeStage::Ended } else { UpgradeStage::Analyzing };
+    cluster.conversion.as_ref().is_some_and(|conversion| conversion.stage < serves_from(conversion.is_rehearsal))
+        || (cluster.creating.is_some() && cluster.following.is_some())
 }
 
 impl NodeBackend {
@@ -52,7 +60,10 @@ impl NodeBackend {
         let (mut watched, node, mut last_failure) = (self.consensus.watch_record(), self.consensus.node(), None);
         let majors = |record: &Record| -> BTreeSet<u16> {
             let from_packages = record.clusters_on(node).filter(|(cluster, _)| cluster.spec.image.is_none());
-            from_packages.map(|(cluster, _)| cluster.postgres_major).collect()
+            from_packages
+                .filter(|(cluster, _)| !is_arriving(cluster))
+                .map(|(cluster, _)| cluster.postgres_major)
+                .collect()
         };
         loop {
             let (record, kept) = (watched.get(), self.kept_postgres.clone());

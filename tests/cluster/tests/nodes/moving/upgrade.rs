@@ -10,6 +10,12 @@ use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::upgrades::UpgradeStage;
+use std::path::Path;
+
+fn keeps_copy(bed: &Bed, node: usize, major: u16) -> bool {
+    let mut copies = std::fs::read_dir(bed.node(node).data_dir().join("installations")).into_iter().flatten().flatten();
+    copies.any(|copy| copy.file_name().to_string_lossy().starts_with(&format!("{major}.")))
+}
 
 async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     let mut spec = on_15(3);
@@ -34,6 +40,7 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     let held_back = bed.standbys("app").await?[0];
     let preparing = reaches(&bed, UpgradeStage::Preparing).await?;
     ensure!(preparing.failure.is_none(), "{preparing:?}");
+    ensure!(!(1..=3).any(|node| keeps_copy(&bed, node, major)), "a copy of the new version may lengthen the pause");
     bed.superuser_on("app-upgrade", held_back, "app").await?.batch_execute("SELECT pg_wal_replay_pause()").await?;
     open.batch_execute("COMMIT").await?;
     let before_pause = Tick::now();
@@ -56,6 +63,17 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
         let member = bed.superuser_on("app", node, "app").await?;
         before.ensure_kept(&Contents::read(&member).await?.without_writers().without("last_commit"))?;
         member.query_one("SELECT FROM last_commit WHERE word = 'new'", &[]).await.context("the last commit")?;
+        let data_dir: String = member.query_one("SHOW data_directory", &[]).await?.get(0);
+        let staging = format!("{data_dir}.staging");
+        // A node on tmpfs copies no installation at all.
+        let lacks_copy = || keeps_copy(&bed, node, 15) && !keeps_copy(&bed, node, major);
+        let is_tidy = async || match (Path::new(&staging).exists(), lacks_copy()) {
+            (false, false) => Ok(()),
+            found => Err(format!("has old catalogs, lacks a copy of Postgres: {found:?}")),
+        };
+        bed.wait_for(&format!("node {node} has done the work that the pause put off"), LATER, is_tidy).await?;
+        let log = std::fs::read_to_string(bed.node(node).log())?;
+        ensure!(!log.contains("at the pace of pg_ctl"), "the scripts for pg_upgrade do not run on node {node}");
     }
     bed.crash_leader("app").await?;
     writers.all_write_again(Tick::now(), LATER).await?;
