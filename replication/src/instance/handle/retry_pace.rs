@@ -45,6 +45,14 @@ impl Instance {
         if has_changed { self.load_pace().await } else { Ok(()) }
     }
 
+    /// Begins the slow pace at once, for a standby that has all the WAL of a sealed leader.
+    pub async fn expect_no_wal(&self, seen: &PostgresSeen) -> Result<(), InstanceError> {
+        let PostgresSeen::Standby(standby) = seen else { return Ok(()) };
+        // It counts as starved since the host's start.
+        self.applied.lock().unwrap_or_else(PoisonError::into_inner).starved = Some((Tick::default(), standby.replayed));
+        self.fit_retry_pace(seen).await
+    }
+
     /// Call it before you give Postgres files of WAL to find. The caller holds `changing`.
     pub(crate) async fn retry_quickly(&self) -> Result<(), InstanceError> {
         let was_slow = self.applied.lock().unwrap_or_else(PoisonError::into_inner).end_slow_retries();

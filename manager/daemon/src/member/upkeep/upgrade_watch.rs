@@ -46,6 +46,14 @@ impl UpgradeWatch {
         wake: &Arc<Notify>,
     ) -> Option<Box<ConversionSeen>> {
         let Some(conversion) = cluster.conversion.as_ref().filter(|it| it.stage != UpgradeStage::Ended) else {
+            // The old standbys would start a WAL receiver twenty times a second, beside `pg_upgrade`.
+            let seal = cluster.sealed_at().filter(|_| cluster.is_sealed_for_upgrade());
+            if seal.zip(seen.as_standby()).is_some_and(|(seal, standby)| standby.replayed > seal.lsn)
+                && let Ok(instance) = instance.on_host()
+                && let Err(error) = instance.expect_no_wal(&seen.postgres).await
+            {
+                tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot slow its WAL receiver down");
+            }
             let record = context.consensus.record();
             let handover = self.hand_over(context, instance, record.running_upgrade_of(cluster.id)?, seen, wake).await;
             return Some(Box::new(ConversionSeen { handover, ..ConversionSeen::default() }));
