@@ -1,13 +1,14 @@
 //! Connects to the Unix socket of a member on this host. Postgres owns the socket's directory, so no link in it is followed.
 //! Otherwise one cluster could point the gateway at the socket of another cluster, or of any other program.
 
+use super::quiet_socket::QuietSocket;
 use rustix::fs::{FileType, Mode, OFlags};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use tokio::net::UnixStream;
 
-pub async fn connect(path: &Path) -> io::Result<UnixStream> {
+pub async fn connect(path: &Path) -> io::Result<QuietSocket> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
@@ -18,7 +19,7 @@ pub async fn connect(path: &Path) -> io::Result<UnixStream> {
         return Err(io::Error::other("the path is a link or a file, not a socket"));
     }
     // The descriptor names the file that was checked, whatever happens to its path meanwhile.
-    UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await
+    QuietSocket::new(UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?)
 }
 
 #[cfg(test)]

@@ -1,16 +1,16 @@
 //! A connection to a member: TLS over TCP, or the member's Unix socket.
 
+use super::quiet_socket::QuietSocket;
 use super::sockets;
 use crate::tls::stream::TlsStream;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::UnixStream;
 
 pub enum MemberStream {
     Tls(TlsStream),
-    Unix(UnixStream),
+    Unix(QuietSocket),
 }
 
 impl MemberStream {

@@ -7,6 +7,7 @@ mod limits;
 mod migrations;
 mod moves;
 mod renames;
+mod socket;
 mod state;
 mod statements;
 
