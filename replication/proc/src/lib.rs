@@ -81,10 +81,16 @@ impl Stat {
 
 /// Lists every process of the host. Failing to read one, for lack of file descriptors or memory, is an error: the process may still run.
 pub fn all() -> io::Result<Vec<Stat>> {
-    let mut found = Vec::new();
+    let mut pids = Vec::new();
     for entry in fs::read_dir("/proc")? {
-        let name = entry?.file_name();
-        let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
+        pids.extend(entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()));
+    }
+    stats_of(pids)
+}
+
+fn stats_of(pids: impl IntoIterator<Item = i32>) -> io::Result<Vec<Stat>> {
+    let mut found = Vec::new();
+    for pid in pids {
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             Ok(text) => found.extend(Stat::of(pid, &text)),
             // Skip a process that has exited since `/proc` was listed, or that belongs to another user and is hidden.
@@ -110,6 +116,16 @@ pub fn alive_of(processes: &[ProcessId]) -> io::Result<Vec<ProcessId>> {
 
 pub fn children_of(parent: i32) -> io::Result<Vec<Stat>> {
     Ok(all()?.into_iter().filter(|stat| stat.parent == parent).collect())
+}
+
+/// Like [`children_of`], for a parent with one thread, such as a postmaster. It usually reads only the children. The kernel's list skips
+/// a child only if one that it has already given is reaped meanwhile, so a list is complete if a second one repeats all of it.
+pub fn children_of_single_thread(parent: i32) -> io::Result<Vec<Stat>> {
+    let (first, second) = (child_pids(parent), BTreeSet::from_iter(child_pids(parent)));
+    if first.is_empty() || !first.iter().all(|pid| second.contains(pid)) {
+        return children_of(parent);
+    }
+    Ok(stats_of(second)?.into_iter().filter(|stat| stat.parent == parent).collect())
 }
 
 /// The children of a process's main thread. The list may miss one while another exits, so it proves nothing. Only a kernel without

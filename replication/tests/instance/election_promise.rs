@@ -110,6 +110,32 @@ async fn the_position_covers_every_acknowledged_commit_if_any_step_of_the_cut_is
 }
 
 #[tokio::test]
+async fn a_change_of_leader_keeps_its_connection_and_a_promise_needs_no_login() {
+    let cluster = Cluster::new();
+    let standby = cluster.member(2).await;
+    standby.settings(&[("log_connections", "on")]);
+    let leader = cluster.leader(1, &[&standby], 1).await;
+    cluster.join(&leader, &standby, 1).await;
+    let admin = standby.admin().await;
+    let newest = "SELECT pid FROM pg_stat_activity WHERE application_name = 'pgstead' ORDER BY backend_start DESC";
+    let logins = || standby.log().matches("connection authorized").count();
+    standby.instance.reload().await.unwrap();
+    let (kept, before) = (value(&admin, newest).await, logins());
+
+    standby.instance.cut_upstream().await.unwrap();
+    standby.instance.follow(&cluster.source(&leader, &standby, 1)).await.unwrap();
+    standby.instance.cut_upstream().await.unwrap();
+    assert!(before > 0 && logins() == before, "{}", standby.log());
+
+    standby.until_position().await;
+    standby.lead(2, 3, &[], 0).await;
+    assert!(logins() > before, "only a new backend shows that clients are refused");
+    standby.instance.open_clients().await.unwrap();
+    standby.app().await.unwrap();
+    assert_eq!(value(&admin, &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {kept}")).await, "1");
+}
+
+#[tokio::test]
 async fn a_wal_receiver_that_reconnects_during_a_cut_is_refused() {
     let cluster = Cluster::new();
     let standby = cluster.member(2).await;

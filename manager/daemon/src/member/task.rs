@@ -6,7 +6,7 @@ use super::checks::{client_rules, false_wal_sender, health_watch, oversized_repo
 use super::context::NodeContext;
 use super::observe::Observer;
 use super::periodic::{Periodic, Turn};
-use super::steps::leader_change_pace::LeaderChangePace;
+use super::steps::leader_change_pace::{LOGINS_TIME, LeaderChangePace};
 use super::steps::retry_backoff::RetryBackoff;
 use super::steps::{address_change, keep_abandoned_data};
 use super::upkeep::refused_sessions::RefusedSessions;
@@ -282,7 +282,8 @@ impl MemberTask {
         // A step that repeats itself, such as the wait for a checkpoint, must not starve the upkeep.
         let is_new_step = std::mem::replace(&mut self.last_step, step) != step && step.is_some();
         let phase = cluster.planned_change().and_then(|change| change.leader);
-        let may_start = !is_new_step && !matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining));
+        let is_parked = matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining));
+        let may_start = !is_new_step && !is_parked && !self.pace.clients_wait(Tick::now());
         let (generation, is_loaded) = if is_steady(seen) {
             (instance.generation().await, instance.has_loaded_config().await)
         } else {
@@ -426,6 +427,8 @@ impl MemberTask {
             && cluster.head().is_some()
             && (cluster.seal.is_some() || seen.as_standby().is_none());
         let usual = if busy && !is_idle { BUSY_PROBE } else { self.context.config.timing.probe() };
+        // The checks that were put off for the clients begin as soon as those have logged in.
+        let usual = if self.pace.clients_wait(Tick::now()) { usual.min(LOGINS_TIME) } else { usual };
         self.far_silence(cluster, seen)
             .map_or(usual, |silent| usual.min(FAR_SILENCE.saturating_sub(silent).max(SILENT_PROBE)))
     }

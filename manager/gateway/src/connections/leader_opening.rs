@@ -1,18 +1,28 @@
 //! A leader that has just been published lets clients in a moment later. Until it does, one connection of this gateway at a
 //! time finds out; if all that wait did, their TLS handshakes would take the time that the leader needs to open.
 
+use pgstead_types::Tick;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
 /// The longest wait for the connection that probes a new leader. That connection may be stuck for an unrelated reason.
 const PATIENCE: Duration = Duration::from_millis(250);
+/// The leader's node learns of the confirmation together with the gateways, and needs about this long to signal its postmaster. An earlier
+/// connection would be refused after its handshake. A later one waits in the postmaster's queue until the reload has ended.
+const HEAD_START: Duration = Duration::from_millis(5);
 
 /// Tracks whether the leader of one epoch has begun to accept clients.
-#[derive(Default)]
 pub struct Opening {
+    published: Tick,
     open: watch::Sender<bool>,
     first: Arc<Mutex<()>>,
+}
+
+impl Default for Opening {
+    fn default() -> Self {
+        Self { published: Tick::now(), open: watch::Sender::default(), first: Arc::default() }
+    }
 }
 
 /// The right to probe a new leader. Other connections wait until it is dropped, including between two attempts.
@@ -25,6 +35,10 @@ impl Opening {
     /// be open or the probe takes too long.
     pub async fn turn(&self) -> Option<GoesFirst> {
         let mut open = self.open.subscribe();
+        let early = (self.published + HEAD_START).since(Tick::now());
+        if !early.is_zero() {
+            tokio::time::sleep(early).await;
+        }
         tokio::select! {
             biased;
             _ = open.wait_for(|open| *open) => None,
@@ -54,6 +68,12 @@ mod tests {
         assert!(other.await.is_none(), "it need not find out, nor wait for the first to be done");
         drop(first);
         assert!(opening.turn().await.is_none(), "nobody waits any more");
+    }
+
+    #[tokio::test]
+    async fn the_leader_gets_a_head_start() {
+        let opening = Opening::default();
+        assert!(opening.turn().await.is_some() && Tick::now().since(opening.published) >= HEAD_START);
     }
 
     #[tokio::test]

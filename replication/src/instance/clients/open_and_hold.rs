@@ -13,7 +13,7 @@ impl Instance {
             let _changing = self.changing.lock().await;
             let wait = self.hold_consumers().await?;
             let dynamic = DynamicConfig { access: ClientAccess::Open, ..self.wanted() };
-            let (sql, generation) = self.load_config(dynamic).await?;
+            let (sql, generation) = self.load_config_warm(dynamic).await?;
             self.keep(sql);
             self.note_access_seen(generation)?;
             wait

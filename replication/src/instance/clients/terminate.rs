@@ -53,8 +53,8 @@ impl Instance {
         }
     }
 
-    /// Terminates every client, and returns when none is left. `pg_hba.conf` must already reject clients, and `sql` must have connected
-    /// after that reload.
+    /// Terminates every client, and returns when none is left. `pg_hba.conf` must already reject clients, and a new backend must have
+    /// shown that reload.
     pub(crate) async fn end_clients(&self, sql: &Sql) -> Result<(), InstanceError> {
         let begun = Tick::now();
         let terminate = format!("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE {CLIENTS}");
@@ -94,7 +94,7 @@ impl Instance {
     }
 
     /// Terminates the logins in progress, and returns when none is left. All later logins use the current `pg_hba.conf`, which must already
-    /// be loaded. `sql` must have connected after that reload.
+    /// be loaded. A new backend must have shown that reload.
     pub(crate) async fn end_logins(&self, sql: &Sql) -> Result<(), InstanceError> {
         let begun = Tick::now();
         let mut logging_in = self.backends_logging_in(sql).await?;
@@ -120,8 +120,8 @@ impl Instance {
         let data_dir = self.config().data_dir.clone();
         // List the processes before querying `pg_stat_activity`. A backend that is forked after the listing uses the new `pg_hba.conf`, so
         // it may be missed.
-        let children =
-            proc::children_of(postmaster.pid).map_err(InstanceError::file("look for processes in", &data_dir))?;
+        let children = proc::children_of_single_thread(postmaster.pid)
+            .map_err(InstanceError::file("look for processes in", &data_dir))?;
         let listed = sql.values("list the backends", LISTED).await?.into_iter().flatten();
         let listed: BTreeMap<i32, bool> = listed.filter_map(|row| serde_json::from_str(&row).ok()).collect();
         let logs_in = |stat: &proc::Stat| match listed.get(&stat.pid) {

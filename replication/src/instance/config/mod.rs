@@ -12,3 +12,4 @@ pub mod reload;
 pub mod reserved_connections;
 pub mod settings_check;
 pub mod sync_standby_names;
+mod warm_reload;

@@ -87,7 +87,12 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
         // With the default of 5 s, a standby that has lost its upstream would delay every failover by that long before reconnecting. A
         // promotion is confirmed only when standbys stream, and their first attempts come before the new leader admits them.
         // A head redials less often, because each refused attempt goes into the server log of its source.
-        let usual = if source.is_some() { "500ms" } else { "50ms" };
+        // Segments are sparse while clients wait for this standby's stream.
+        let usual = match (source, applied.sparse_segments) {
+            (Some(_), _) => "500ms",
+            (None, true) => "20ms",
+            (None, false) => "50ms",
+        };
         set("wal_retrieve_retry_interval", if applied.retries_slowly { "5s" } else { usual });
         // A WAL receiver requests a keepalive after half of this timeout, and disconnects after all of it. A shorter timeout would break
         // streams at every disk stall. A longer one would make a dead network look like a live stream.

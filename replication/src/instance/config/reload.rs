@@ -23,6 +23,11 @@ use std::time::Duration;
 /// How long a reload may take to reach new backends. It normally takes a few milliseconds; a postmaster that needs this long is unhealthy.
 const EFFECT_TIME_MAX: Duration = Duration::from_secs(10);
 
+pub(super) const GENERATION: &str = "SHOW pgstead.generation";
+/// These views parse the files on each query, so a connection from before the reload can check them.
+pub(super) const RULE_MISTAKES: &str = "SELECT string_agg(error, '; ') FROM (SELECT error FROM pg_hba_file_rules \
+     UNION ALL SELECT error FROM pg_ident_file_mappings) AS rules WHERE error IS NOT NULL";
+
 /// No member replays a source's `CREATE TABLESPACE`. The rest of the source's WAL is replayed during the promotion, so the guard stays until
 /// the member leads, or follows a leader.
 fn guard_tablespaces(config: &crate::InstanceConfig, applied: &Applied) -> std::io::Result<()> {
@@ -160,14 +165,10 @@ impl Instance {
         loop {
             let connecting = Sql::try_connect(&config).await;
             let sql = if std::mem::take(&mut first) { connecting? } else { connecting.map_err(gone)? };
-            let asking = sql.value("read the configuration's generation", "SHOW pgstead.generation").await;
+            let asking = sql.value("read the configuration's generation", GENERATION).await;
             let answer = asking.map_err(NoConnection::Other)?;
             if answer.as_deref().and_then(|text| text.parse::<u64>().ok()).is_some_and(|seen| seen >= generation) {
-                // `pg_hba_file_rules` and `pg_ident_file_mappings` parse the files on each query, so a connection from before the reload
-                // can check them.
-                let mistakes = "SELECT string_agg(error, '; ') FROM (SELECT error FROM pg_hba_file_rules \
-                                UNION ALL SELECT error FROM pg_ident_file_mappings) AS rules WHERE error IS NOT NULL";
-                let found = self.query_kept("check the access rules for errors", mistakes).await.map_err(gone)?;
+                let found = self.query_kept("check the access rules for errors", RULE_MISTAKES).await.map_err(gone)?;
                 return match found.into_iter().next().flatten() {
                     None => Ok(sql),
                     Some(what) => Err(failed(what)),
@@ -183,6 +184,11 @@ impl Instance {
     /// Writes and reloads the configuration of a running Postgres, and returns when new backends use it. The caller must then deal with
     /// existing WAL senders and clients before it calls [`Instance::note_seen`].
     pub(crate) async fn load_config(&self, wanted: DynamicConfig) -> Result<(Sql, u64), InstanceError> {
+        let generation = self.write_and_signal(wanted).await?.generation;
+        Ok((self.wait_in_effect(generation).await?, generation))
+    }
+
+    pub(super) async fn write_and_signal(&self, wanted: DynamicConfig) -> Result<Applied, InstanceError> {
         let mut applied = self.write_config(wanted, false).await?;
         if applied.has_unchecked_client_lines() {
             // Unchecked lines are safe to load, so a failed check must not stop a change of leader. The next reload repeats it.
@@ -192,8 +198,7 @@ impl Instance {
             applied = self.write_config(applied.wanted, false).await?;
         }
         self.signal_reload().await?;
-        let sql = self.wait_in_effect(applied.generation).await?;
-        Ok((sql, applied.generation))
+        Ok(applied)
     }
 
     /// Records that Postgres has loaded the settings and certificates of this generation. Only a start and [`Instance::reload`] call this,

@@ -224,7 +224,7 @@ impl Applied {
     }
     /// Builds an `Applied` for tests from the wanted and the verified configuration, with defaults for all other fields.
     #[cfg(test)]
-    pub(super) fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
+    pub(crate) fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
         let (wanted, seen) = (wanted.clone(), seen.cloned());
         let floors = BTreeMap::new();
         Self {

@@ -33,7 +33,7 @@ pub enum CutStep {
     ConfigurationLoaded,
     /// The third step of disconnecting a standby: no WAL receiver and no slot synchronization worker is left.
     ReceiverEnded,
-    /// The last step of disconnecting a standby: a new backend shows an empty `primary_conninfo`, and no WAL receiver has started again.
+    /// The last step of disconnecting a standby: a backend shows an empty `primary_conninfo`, and no WAL receiver has started again.
     Verified,
 }
 
@@ -60,7 +60,8 @@ impl Instance {
         remove_upstream_certificates(&self.config(), None)?;
         hook(CutStep::CertificatesRemoved).await;
 
-        let relayed = self.applied().may_admit();
+        let before = self.applied();
+        let relayed = before.may_admit();
         let dynamic = self.wanted().as_standby();
         let applied = self.write_config(dynamic, false).await?;
         let running = match self.guard_status().await? {
@@ -71,7 +72,7 @@ impl Instance {
             return self.note_seen(applied.generation);
         }
         self.signal_reload().await?;
-        let accepting = match self.wait_in_effect(applied.generation).await {
+        let accepting = match self.wait_warm(&before, &applied).await {
             Ok(sql) if !sql.is_in_recovery().await? => return Err(InstanceError::NotAStandby),
             Ok(sql) => Some(sql),
             // Postgres accepts no queries before it is consistent, but the process list still shows whether a WAL receiver runs.
@@ -87,7 +88,7 @@ impl Instance {
         if let Some(sql) = accepting {
             let effective = sql.value("read the effective upstream", "SHOW primary_conninfo").await?;
             if effective.as_deref().is_some_and(|conninfo| !conninfo.is_empty()) {
-                let what = "a newly started backend still sees an upstream".to_string();
+                let what = "a backend that has reloaded still sees an upstream".to_string();
                 return Err(InstanceError::NotInEffect { what, waited: Duration::ZERO });
             }
             // The startup process may have launched another receiver with its old configuration. The leader refuses it, but it must be gone
@@ -142,8 +143,8 @@ impl Instance {
         let Some(status) = self.guard_status().await? else { return Ok(None) };
         let Some(postmaster) = status.postmaster else { return Ok(None) };
         let data_dir = &self.config().data_dir;
-        let children =
-            proc::children_of(postmaster.pid).map_err(InstanceError::file("look for processes in", data_dir))?;
+        let children = proc::children_of_single_thread(postmaster.pid)
+            .map_err(InstanceError::file("look for processes in", data_dir))?;
         let is_one = |stat: &proc::Stat| {
             let title = proc::command_line(stat.pid).into_iter().next().unwrap_or_default();
             let what = title.splitn(3, ": ").nth(2).unwrap_or_default();

@@ -60,7 +60,7 @@ impl Instance {
                 if self.applied().upstream().is_none() {
                     self.give_up_cut_record().await?;
                 }
-                let (sql, generation) = self.load_config(dynamic).await?;
+                let (sql, generation) = self.load_config_warm(dynamic).await?;
                 // Drop the members' slots from an earlier time as leader or from an abandoned promotion. They would retain WAL forever.
                 drop_slots(&sql, &BTreeSet::new()).await?;
                 self.keep(sql);

@@ -53,7 +53,7 @@ impl Instance {
             let made = self.query_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
             made.or_else(InstanceError::without_slots)?;
         }
-        let (sql, generation) = self.load_config(dynamic).await?;
+        let (sql, generation) = self.load_config_warm(dynamic).await?;
         self.end_clients(&sql).await?;
         // WAL senders survive a promotion, so terminate those of standbys that were not admitted in this epoch. `end_clients` has just
         // terminated their logins in progress.

@@ -27,7 +27,7 @@ pub struct RecoveryProgress {
 impl Instance {
     /// The start LSN of the oldest segment in `pg_wal`, on any timeline.
     pub async fn oldest_wal(&self) -> Option<Lsn> {
-        let segment_bytes = self.control_data().await.ok()?.segment_bytes;
+        let segment_bytes = self.segment_bytes().await.ok()?;
         timelines::oldest_segment(&self.config().pg_wal(), segment_bytes).ok().flatten()
     }
 

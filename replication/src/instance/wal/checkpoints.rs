@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The time limit for one `CHECKPOINT` statement. Callers stop waiting earlier, after their own `patience`.
 const TIME_MAX: Duration = Duration::from_secs(600);
+/// The checkpoint after a promotion leaves the processor and the disk to the waiting clients' first commits for this long.
+const CLIENTS_FIRST: Duration = Duration::from_millis(200);
 
 impl Instance {
     /// Runs `count` checkpoints in a row. The first call for a `purpose` starts them, and later calls wait for the same ones. Returns false
@@ -47,12 +49,16 @@ impl Instance {
     /// failure. If the leader is lost before this checkpoint, it cannot be rewound: before Postgres 16, `pg_rewind` takes the timeline from
     /// the last checkpoint, and assumes that the WAL ends on that timeline.
     pub(crate) async fn checkpoint_timeline(&self) {
+        if !self.applied().leads {
+            return;
+        }
         let mut under_way = self.checkpointing.lock().await;
         if under_way.as_ref().is_some_and(|held| held.purpose != Purpose::Promotion || !held.task.is_finished()) {
             return; // Another checkpoint has been requested already.
         }
         let config = self.config();
         let task = async move {
+            tokio::time::sleep(CLIENTS_FIRST).await;
             let written = first_of_its_timeline(&config).await;
             if let Err(error) = &written {
                 tracing::warn!(%error, "no checkpoint was written after the promotion; Postgres writes one automatically within minutes");

@@ -233,7 +233,12 @@ impl Executor<'_> {
                 let operation = *operation;
                 self.note(|noted| noted.checkpointed = Some(operation))
             }
-            Action::StopCleanly { .. } => self.stop_cleanly().await,
+            // Only a primary stops by plan. Its clients wait meanwhile.
+            Action::StopCleanly { planned: Some(_) } => {
+                self.await_listeners().await;
+                self.stop().await
+            }
+            Action::StopCleanly { planned: None } => self.stop_cleanly().await,
             Action::EnableChecksums => {
                 Ok(self.instance.enable_checksums(&|percent| self.reports.progress(self.member, percent)).await?)
             }
