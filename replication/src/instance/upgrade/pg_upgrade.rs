@@ -23,6 +23,8 @@ pub(super) async fn run(old: &InstanceConfig, staged: &InstanceConfig, superuser
     let mut args = vec![
         "--link".to_string(),
         "--no-sync".to_string(),
+        // pg_upgrade analyzes the empty databases, and later drops them.
+        "--new-options=-c default_statistics_target=1".to_string(),
         format!("--jobs={jobs}"),
         format!("--username={superuser}"),
     ];
