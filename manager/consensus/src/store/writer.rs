@@ -7,12 +7,15 @@ use super::StoreError;
 use super::disk::{Disk, Write};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// Called once, with whether the write is on the disk. It must not block.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// Writes taken into one transaction at most. It bounds the memory of a transaction, not the throughput.
 const BATCH_MAX: usize = 256;
+/// A commit position waits this long for another write. Alone it would cost each entry a second sync, which the next entry waits for.
+const COMMITTED_WAITS: Duration = Duration::from_millis(50);
 
 /// Chooses whether a separate thread or the caller performs the writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,7 +149,7 @@ fn write_or_remember<'a>(
 fn run(disk: Disk, queue: &Receiver<Job>, failure: &Mutex<Option<StoreError>>) {
     while let Ok(first) = queue.recv() {
         let mut close = None;
-        let (mut writes, mut dones) = (Vec::new(), Vec::new());
+        let (mut writes, mut dones) = (Vec::<Write>::new(), Vec::new());
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
@@ -159,7 +162,11 @@ fn run(disk: Disk, queue: &Receiver<Job>, failure: &Mutex<Option<StoreError>>) {
                     break;
                 }
             }
-            next = if writes.len() < BATCH_MAX { queue.try_recv().ok() } else { None };
+            next = match writes[..] {
+                [Write::Committed(_)] => queue.recv_timeout(COMMITTED_WAITS).ok(),
+                _ if writes.len() < BATCH_MAX => queue.try_recv().ok(),
+                _ => None,
+            };
         }
         if !writes.is_empty() {
             let result = write_or_remember(&disk, &writes, failure);
