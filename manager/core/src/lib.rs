@@ -45,6 +45,7 @@ pub use quorum::{Missing, electable};
 pub use rebalance::{BusyNodes, Rebalancer};
 pub use situations::by_hand::check_by_hand;
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
+pub use situations::copy_limits::{CopyLimits, CopyWaits};
 pub use situations::cutover::{Cutover, SourceSeen};
 pub use situations::drains::{DrainAction, DrainStep, Drains, drain_findings};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};

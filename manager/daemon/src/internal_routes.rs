@@ -15,7 +15,7 @@ use crate::error_chain::chain;
 use crate::images::{self, LayerRequest};
 use crate::lease::{REFUSE_ELECTIONS, RefusalQueues};
 use crate::member::settings_check::{CHECK_SETTINGS, CHECK_SOURCE};
-use crate::member::{fetch_delta, fetch_wal, followers, near_copy, own_archive, timeline_start};
+use crate::member::{copy_rate, fetch_delta, fetch_wal, followers, near_copy, own_archive, timeline_start};
 use crate::member_state::latest_reports::Reports;
 use crate::network::address_check::{self, Greeted};
 use crate::network::callers::{self, Caller, forbidden};
@@ -24,10 +24,11 @@ use crate::network::json_body::Json;
 use crate::network::key_list::{KeyList, NotAPeer};
 use crate::network::peers::{MEDIAN_CLOCK, NO_QUORUM, PeerAddress};
 use crate::network::server::Connection;
-use crate::network::{keepers, own_address};
-use crate::pki::presented::PublicKey;
+use crate::network::{keepers, own_address, report_lines};
 use crate::storage::RemoveError;
+use crate::workers::take_reports;
 use crate::{audit, history, mesh};
+use axum::body::Body;
 use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
@@ -70,6 +71,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/raft", post(raft))
         .route("/internal/report", post(report))
         .route(UPDATE_PATH, post(update))
+        .route(report_lines::PATH, post(updates))
         .route(excerpt::PATH, post(subscribe))
         .route(images::PATH, post(image_layer))
         .with_state(internal)
@@ -161,6 +163,10 @@ fn among_members(handlers: Handlers<Internal>) -> Handlers<Internal> {
             call.only_from(node.host_of(asked.cluster, asked.copier.member))?;
             let cluster = || node.backend.consensus.record().clusters.get(&asked.cluster).cloned();
             Ok(near_copy::serve(&asked, cluster, &node.backend.instances, &node.reports).await.map_err(String::from)?)
+        })
+        .on(copy_rate::ASK, |node, _, leader| async move {
+            let capacity = node.backend.usage.for_report().capacity;
+            Ok(copy_rate::Allowance::of(node.reports.get(leader).as_ref(), [capacity.disk_rate, capacity.network_rate]))
         })
         .on(resumed_copy::ASK, pages)
         .on(table_recovery::TELL, |node, call, (recovery, step)| async move {
@@ -298,20 +304,21 @@ async fn report(
     update(State(internal), connection, query, Json(ReportUpdate::whole(report))).await
 }
 
+async fn updates(
+    State(internal): State<Arc<Internal>>,
+    Extension(connection): Extension<Arc<Connection>>,
+    reports: Body,
+) -> Response {
+    Response::new(take_reports::serve(internal.backend.clone(), connection, reports))
+}
+
 async fn update(
     State(internal): State<Arc<Internal>>,
     Extension(connection): Extension<Arc<Connection>>,
     Query(query): Query<ReportQuery>,
     Json(update): Json<ReportUpdate>,
 ) -> Response {
-    // A node may offer only the key that it has proved in this connection's handshake.
-    let proved = connection.presented.as_ref().map(|presented| &presented.key);
-    let is_own = |report: &NodeReport| {
-        connection.peer == Some(report.node)
-            && report.trust.root_pem.as_ref().is_none_or(|root| PublicKey::of_pem(root).ok().as_ref() == proved)
-    };
-    let Some(node) = connection.peer.filter(|_| update.host().is_none_or(is_own)) else { return forbidden() };
-    connection.reports.store(true, Ordering::Relaxed);
+    let Some(node) = take_reports::admit(&connection, &update) else { return forbidden() };
     let grant = match internal.backend.controller.receive(node, update, connection.id) {
         Ok(receipt) if query.lease => internal.backend.controller.lease(receipt).await,
         Ok(_) => None,

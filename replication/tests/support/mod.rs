@@ -215,6 +215,7 @@ impl Cluster {
             port: leader.port(),
             round_trip: std::time::Duration::ZERO,
             is_far: false,
+            copy_rate_max: None,
             cert_pem,
             key_pem: Secret::new(key.serialize_pem()),
         }

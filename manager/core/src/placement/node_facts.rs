@@ -60,6 +60,12 @@ impl Facts {
         self
     }
 
+    /// Treats these nodes as unreachable, to see where a member would go without them.
+    pub(crate) fn without(mut self, nodes: &[NodeId]) -> Self {
+        self.0.iter_mut().for_each(|(node, facts)| facts.reachable &= !nodes.contains(node));
+        self
+    }
+
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|seen| seen.reachable)
     }

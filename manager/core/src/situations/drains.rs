@@ -1,11 +1,12 @@
 //! Decides which member begins to leave a draining or lost node, and whose successor is copied early. It remembers why a step was refused,
 //! and when to try it again.
 
+use super::copy_limits::{CopyLimits, count_copies};
 use crate::assessments::evacuation::{evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
 use crate::assessments::extras::{is_early_copy_due, successors};
 use crate::assessments::planned_stop::outlasts_drains;
 use crate::observed::Observed;
-use crate::placement::Facts;
+use crate::placement::{Facts, PlacementRequest};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, NodeRecord, NodeService, Record, Standing};
 use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId, Tick};
@@ -27,6 +28,8 @@ pub struct DrainStep {
     pub node: NodeId,
     leads: bool,
     pub action: DrainAction,
+    /// The node for the new member, if the best one receives too many copies.
+    pub to: Option<NodeId>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,7 +43,11 @@ pub enum DrainAction {
 
 /// The memory of one controller.
 #[derive(Debug, Default)]
-pub struct Drains(BTreeMap<Key, Waits>);
+pub struct Drains {
+    waits: BTreeMap<Key, Waits>,
+    /// They are counted when a copy is due, once in each round and again after each step.
+    copies: Option<CopyLimits>,
+}
 
 /// Identifies a member that must leave its node. If `leads` is set, the member must first hand over the leadership.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -61,12 +68,18 @@ struct Waits {
 
 impl Drains {
     /// The members on draining and silent nodes, each by its node and cluster. All others are forgotten.
+    /// The clusters with the fewest copies of their data come first.
     pub fn list(&mut self, record: &Record, observed: &Observed, policy: &Policy) -> Vec<(NodeId, ClusterId)> {
         let leaving = record.nodes.values().filter(|node| evacuation_reason(node, observed, policy).is_some());
         let held = leaving.flat_map(|node| record.clusters_on(node.id)).map(|(of, member)| (member.node, of.id));
         let all = BTreeSet::from_iter(held);
-        self.0.retain(|key, _| all.contains(&(key.node, key.cluster)));
-        all.into_iter().collect()
+        self.waits.retain(|key, _| all.contains(&(key.node, key.cluster)));
+        self.copies = None;
+        let mut all = Vec::from_iter(all);
+        all.sort_by_cached_key(|(_, id)| {
+            record.clusters.get(id).map(|cluster| count_copies(cluster, observed, policy))
+        });
+        all
     }
 
     pub fn decide(
@@ -81,8 +94,13 @@ impl Drains {
         let cluster = record.clusters.get(&cluster)?;
         let member = cluster.member_on(node)?;
         let leads = cluster.leadership.leader() == Some(member.id);
-        let step = |action| DrainStep { cluster: cluster.id, member: member.id, node, leads, action };
-        let held = self.0.get_mut(&Key { node, cluster: cluster.id, leads });
+        let step = |action, to| DrainStep { cluster: cluster.id, member: member.id, node, leads, action, to };
+        let copies = &mut self.copies;
+        let mut admit = |request: PlacementRequest<'_>| {
+            let copies = copies.get_or_insert_with(|| CopyLimits::count(record, observed, policy));
+            copies.try_admit(record, observed, policy, cluster, request).ok()
+        };
+        let held = self.waits.get_mut(&Key { node, cluster: cluster.id, leads });
         let waits = held.as_ref().is_some_and(|waits| observed.now < waits.until);
         // The reason for the last refusal is no longer reported when the member is not due to move.
         let forget_refusal = || held.into_iter().for_each(|waits| waits.why = None);
@@ -90,19 +108,31 @@ impl Drains {
             forget_refusal();
             let copying = || record.clusters_on(node).filter(|(held, _)| is_copying_early(held)).count();
             let is_due = !waits && is_early_copy_due(record, cluster, member, observed, policy);
-            return (is_due && copying() < EARLY_COPIES_MAX).then(|| step(DrainAction::CopyEarly));
+            if !is_due || copying() >= EARLY_COPIES_MAX {
+                return None;
+            }
+            let to = admit(PlacementRequest::EarlyCopy { cluster, member: member.id })?;
+            return Some(step(DrainAction::CopyEarly, to));
         }
         if waits {
             return None;
         }
         let copied = record.clusters_on(node).filter(|(cluster, member)| is_being_copied(cluster, member));
         let is_warm = |extra: &&MemberRecord| cluster.duty(extra.id) == Duty::Warm;
-        if copied.count() >= MOVES_MAX && !successors(record, cluster, member, observed, policy).iter().any(is_warm) {
+        let needs_copy = !successors(record, cluster, member, observed, policy).iter().any(is_warm);
+        if needs_copy && copied.count() >= MOVES_MAX {
             forget_refusal();
             return None;
         }
-        if !leads || cluster.spec.members == 1 {
-            return Some(step(DrainAction::Move));
+        if cluster.spec.members == 1 || (!leads && !needs_copy) {
+            return Some(step(DrainAction::Move, None));
+        }
+        if !leads {
+            let Some(to) = admit(PlacementRequest::Replacement { cluster, member: member.id, to: None }) else {
+                forget_refusal();
+                return None;
+            };
+            return Some(step(DrainAction::Move, to));
         }
         let facts = Facts::seen(observed, policy, observed.now);
         let stays = |node: NodeId| {
@@ -117,13 +147,14 @@ impl Drains {
             let home = record.nodes.get(&one.node).map(|node| cluster.spec.home_rank(&node.region));
             (home, std::cmp::Reverse(cluster.priority_of(one.id)))
         });
-        Some(step(DrainAction::HandOver(others.iter().map(|one| one.id).collect())))
+        Some(step(DrainAction::HandOver(others.iter().map(|one| one.id).collect()), None))
     }
 
     /// Notes that a step has begun, or why it could not.
     pub fn on_outcome(&mut self, step: &DrainStep, outcome: Result<(), String>, now: Tick) {
         let key = Key { node: step.node, cluster: step.cluster, leads: step.leads };
-        let last = self.0.get(&key).map(|waits| waits.pause);
+        self.copies.take_if(|_| outcome.is_ok());
+        let last = self.waits.get(&key).map(|waits| waits.pause);
         let waits = match (&step.action, outcome) {
             (DrainAction::CopyEarly, Ok(())) => return,
             // A refusal needs no finding, because the replacement after `replace_after` needs no room, and reports any other obstacle.
@@ -134,13 +165,13 @@ impl Drains {
                 Waits { why: None, until: now + pause, pause }
             }
         };
-        self.0.insert(key, waits);
+        self.waits.insert(key, waits);
     }
 
     /// The findings about members that cannot leave a draining or lost node.
     pub fn findings(&self, record: &Record) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (key, waits) in &self.0 {
+        for (key, waits) in &self.waits {
             // The reason for a refused switchover ends with the member's leadership, and that for a refused move begins after it.
             let is_current = record.clusters.get(&key.cluster).is_some_and(|cluster| {
                 let member = cluster.member_on(key.node);
@@ -275,6 +306,18 @@ mod tests {
         let leadership = Leadership::Confirmed { leader: member("b") };
         record.clusters.insert(world.record.id, ClusterRecord { leadership, ..world.record });
         assert!(drains.findings(&record).is_empty());
+    }
+
+    #[test]
+    fn the_cluster_with_the_fewest_copies_comes_first() {
+        let (mut world, mut record) = drained("b");
+        // Only the leader of this cluster reports its data. Its id comes last.
+        let weak = ClusterId::from_u128(u128::MAX);
+        record.clusters.insert(weak, ClusterRecord { id: weak, ..world.record.clone() });
+        let reports = &mut world.observed.nodes.get_mut(&node("a")).unwrap().report.members;
+        reports.push(pgstead_types::report::MemberReport { cluster: weak, ..reports[0].clone() });
+        let order = Drains::default().list(&record, &world.observed, &world.policy);
+        assert_eq!(order, [(node("b"), weak), (node("b"), world.record.id)]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub(crate) mod by_hand;
 pub mod cascade;
 pub mod certificate_stage;
 pub mod change_leader;
+pub mod copy_limits;
 pub mod cutover;
 pub mod deletion;
 pub mod drains;

@@ -295,8 +295,7 @@ fn duplicate_senders(cluster: &ClusterRecord, primary: &PrimarySeen) -> Vec<Find
         *counts.entry(sender.name.as_str()).or_default() += 1;
     }
     let strange = |name: &str, count: usize| {
-        let known = cluster.members.values().any(|member| member.current().to_string() == name);
-        known && count > 1
+        count > 1 && cluster.members.values().any(|member| member.current().to_string() == name)
     };
     let doubled = counts.into_iter().filter(|(name, count)| strange(name, *count));
     doubled

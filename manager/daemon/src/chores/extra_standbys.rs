@@ -5,9 +5,9 @@ use crate::admin_requests::move_members::new_members;
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
-use pgstead_core::{PlacementRequest, is_extra_due, place};
+use pgstead_core::{CopyLimits, PlacementRequest, is_extra_due, place};
 use pgstead_types::record::{ClusterChange, ClusterRecord, ExtraStep, Record, Refusal};
-use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, Tick};
+use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId, Tick};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Uuid;
@@ -36,6 +36,7 @@ impl Chore for ExtraStandbys {
         node.await_first_reports().await;
         let (record, view) = (node.consensus.record(), node.controller.view()?);
         let mut before = std::mem::take(&mut self.refused);
+        let mut copies = None;
         for cluster in record.clusters_lacking_extras() {
             if !is_extra_due(&record, cluster, &view.observed, &node.policy) {
                 continue;
@@ -44,8 +45,16 @@ impl Chore for ExtraStandbys {
                 self.refused.insert(cluster.id, last);
                 continue;
             }
-            match add_extra(node, cluster, None).await {
-                Ok(()) | Err(Rejected::Refused(Refusal::StaleRevision { .. }) | Rejected::NotController) => {}
+            let (latest, observed) = (node.consensus.record(), &view.observed);
+            let limits = copies.get_or_insert_with(|| CopyLimits::count(&latest, observed, &node.policy));
+            let Ok(to) =
+                limits.try_admit(&latest, observed, &node.policy, cluster, PlacementRequest::Extra { cluster })
+            else {
+                continue;
+            };
+            match add_extra(node, cluster, None, to).await {
+                Ok(()) => copies = None,
+                Err(Rejected::Refused(Refusal::StaleRevision { .. }) | Rejected::NotController) => {}
                 Err(why) => {
                     let (has, wanted) = (cluster.counted_extras().count(), cluster.extras_wanted());
                     let text = format!("the cluster has {has} of {wanted} readers and warm standbys: {why}");
@@ -58,17 +67,24 @@ impl Chore for ExtraStandbys {
     }
 }
 
+/// Without `to`, the best node gets the member.
 pub async fn add_extra(
     node: &NodeBackend,
     cluster: &ClusterRecord,
     early_for: Option<MemberId>,
+    to: Option<NodeId>,
 ) -> Result<(), Rejected> {
     let request = match early_for {
         Some(member) => PlacementRequest::EarlyCopy { cluster, member },
         None => PlacementRequest::Extra { cluster },
     };
-    let placed = place(&node.consensus.record(), &node.facts()?, &cluster.spec, request).nodes();
-    let (nodes, _) = placed.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+    let nodes = match to {
+        Some(to) => vec![to],
+        None => {
+            let placed = place(&node.consensus.record(), &node.facts()?, &cluster.spec, request).nodes();
+            placed.map_err(|error| Rejected::Conflict { why: error.to_string() })?.0
+        }
+    };
     for added in new_members(cluster, nodes) {
         let step = ExtraStep::Add { added, early_for };
         node.change(cluster.id, Some(cluster.revision), ClusterChange::Extra { step }).await?;

@@ -142,6 +142,7 @@ pub fn upstream(
         port: cluster.ports.postgres,
         round_trip,
         is_far: !is_near,
+        copy_rate_max: None,
         cert_pem: pair.cert_pem,
         key_pem: pair.key_pem,
     })

@@ -19,7 +19,7 @@ mod upkeep;
 
 pub use context::NodeContext;
 pub use killpoint::pass_link_state;
-pub use steps::{fetch_delta, fetch_wal, near_copy, timeline_start};
+pub use steps::{copy_rate, fetch_delta, fetch_wal, near_copy, timeline_start};
 pub use supervise::supervise;
 pub use task::MemberTask;
 pub use upkeep::{followers, own_archive};

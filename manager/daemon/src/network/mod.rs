@@ -17,6 +17,7 @@ pub mod peers;
 pub mod pulses;
 pub mod raft_transport;
 pub mod reachability;
+pub mod report_lines;
 pub mod round_trips;
 pub mod server;
 pub mod tls;

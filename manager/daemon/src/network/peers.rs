@@ -15,8 +15,9 @@ use crate::host::saved_keys::SavedKeys;
 use crate::pki::presented::{Presented, PublicKey};
 use crate::pki::validity::SigningClock;
 use crate::tasks;
+use axum::body::Body;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pgstead_api::servers::authority;
@@ -102,7 +103,7 @@ pub enum PeerError {
 /// An open connection, and what the other node presented on it.
 #[derive(Clone)]
 struct Link {
-    sender: SendRequest<Full<Bytes>>,
+    sender: SendRequest<Body>,
     presented: Arc<Presented>,
 }
 
@@ -125,6 +126,7 @@ pub struct Peers {
     trust_loaded: Arc<AtomicU64>,
     clock: SigningClock,
     slots: Arc<Mutex<BTreeMap<(NodeId, Lane), Slot>>>,
+    renewals: Arc<AtomicU64>,
     moved: Arc<Mutex<BTreeMap<NodeId, Moved>>>,
     /// For each node that did not answer the last Raft message: the error.
     raft_errors: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -145,6 +147,7 @@ impl Peers {
             trust_loaded: Arc::default(),
             clock: SigningClock::default(),
             slots: Arc::default(),
+            renewals: Arc::default(),
             moved: Arc::default(),
             raft_errors: Arc::default(),
             removed: watch::Sender::new(false),
@@ -267,10 +270,16 @@ impl Peers {
         let mut slots = self.slots.lock().expect("nothing panics while it holds the slots");
         let replaced: Vec<Slot> =
             slots.iter_mut().filter(|((to, _), _)| *to == node).map(|(_, slot)| std::mem::take(slot)).collect();
+        self.renewals.fetch_add(1, Ordering::Relaxed);
         tasks::spawn(async move {
             tokio::time::sleep(REPLACED_STAYS).await;
             drop(replaced);
         });
+    }
+
+    /// How often [`Self::renew_connections`] has run.
+    pub fn renewals(&self) -> u64 {
+        self.renewals.load(Ordering::Relaxed)
     }
 
     /// Makes the next call on this lane open a new connection.
@@ -311,7 +320,7 @@ impl Peers {
         to: &PeerAddress,
         mut request: http::Request<Bytes>,
         timeout: Duration,
-    ) -> Result<http::Response<axum::body::Body>, PeerError> {
+    ) -> Result<http::Response<Body>, PeerError> {
         let to = self.present(to);
         let not_sent = |why| PeerError::Connect { host: to.host.clone(), port: to.port, why };
         if request.uri().authority().is_none() {
@@ -320,7 +329,7 @@ impl Peers {
         }
         *request.version_mut() = http::Version::HTTP_2;
         let mut link = self.connect(&to, Lane::Api).await.map_err(not_sent)?;
-        let answer = tokio::time::timeout(timeout, link.sender.send_request(request.map(Full::new))).await;
+        let answer = tokio::time::timeout(timeout, link.sender.send_request(request.map(Body::from))).await;
         let answer =
             answer.map_err(|_| PeerError::Timeout(timeout))?.map_err(|error| PeerError::Broken(error.to_string()))?;
         self.note_headers(answer.headers(), &link.presented);
@@ -328,7 +337,22 @@ impl Peers {
             let _until_the_body_ends = &link;
             frame
         };
-        Ok(answer.map(|body| axum::body::Body::new(body.map_frame(holding))))
+        Ok(answer.map(|body| Body::new(body.map_frame(holding))))
+    }
+
+    /// Posts a body that is still being written, on the lane's own connection. Returns the body of a successful answer.
+    pub async fn post_stream(&self, to: &PeerAddress, lane: Lane, path: &str, body: Body) -> Result<Body, PeerError> {
+        let to = self.present(to);
+        let Link { mut sender, presented } = self.link(&to, lane).await?;
+        let uri = format!("https://{}{path}", authority(&to.host, to.port));
+        let request = http::Request::post(uri).version(http::Version::HTTP_2).body(body);
+        let request = request.map_err(|error| PeerError::Broken(error.to_string()))?;
+        let answer = sender.send_request(request).await.map_err(|error| PeerError::Broken(error.to_string()))?;
+        self.note_headers(answer.headers(), &presented);
+        match answer.status().is_success() {
+            true => Ok(Body::new(answer.into_body())),
+            false => Err(PeerError::Broken(format!("it answered {}", answer.status()))),
+        }
     }
 
     async fn exchange(
@@ -350,7 +374,7 @@ impl Peers {
         parts.version = http::Version::HTTP_2;
         parts.headers.remove(http::header::HOST);
         parts.headers.remove(http::header::CONNECTION);
-        let request = http::Request::from_parts(parts, Full::new(body));
+        let request = http::Request::from_parts(parts, Body::from(body));
         let sent = Tick::now();
         let answer = sender.send_request(request).await.map_err(|error| PeerError::Broken(error.to_string()))?;
         // Measure round trips only with Raft messages, reports and pings. On the other connections, any request may take long to process.

@@ -1,14 +1,16 @@
 //! Delivers this node's reports to the controller, and takes the lease grants from the answers.
 
+use super::stream::ReportStream;
 use crate::controller::{ControllerHandle, GRANT_TIME_MAX};
 use crate::lease::{HeldLease, Leases};
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
+use crate::network::report_lines::Answer;
 use crate::tasks;
 use http::StatusCode;
 use pgstead_agent::lease::renews_lease;
 use pgstead_types::lease::LeaseGrant;
-use pgstead_types::record::{FLEET, Record};
+use pgstead_types::record::{FLEET, OPERATOR, Record};
 use pgstead_types::report::NodeReport;
 use pgstead_types::report::update::{ReportEncoder, ReportUpdate, UPDATE_PATH, awaits_positions, calc_gauge_pause};
 use pgstead_types::{NodeId, Tick};
@@ -40,14 +42,18 @@ pub struct Delivery {
     again: Arc<Notify>,
     encoder: Mutex<ReportEncoder>,
     in_flight: Arc<Semaphore>,
+    stream: Mutex<Option<Arc<ReportStream>>>,
 }
 
 struct Request {
     to: PeerAddress,
-    path: String,
+    path: &'static str,
     body: Vec<u8>,
     sequence: u64,
     limit: Duration,
+    asks_for_lease: bool,
+    /// Whether this node is a worker, and every daemon takes streams of reports.
+    may_stream: bool,
 }
 
 impl Delivery {
@@ -59,7 +65,8 @@ impl Delivery {
         again: Arc<Notify>,
     ) -> Arc<Self> {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-        Arc::new(Self { controller, peers, leases, reachability, again, encoder: Mutex::default(), in_flight })
+        let (encoder, stream) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { controller, peers, leases, reachability, again, encoder, in_flight, stream })
     }
 
     /// A controller forgets all reports in a new Raft term.
@@ -89,11 +96,11 @@ impl Delivery {
         let Some(mut request) = self.request(report, leader, record, sent) else { return false };
         if asks() {
             // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
-            request.path.push_str("?lease=true");
+            request.asks_for_lease = true;
             request.limit += GRANT_TIME_MAX;
             tasks::spawn(async move {
                 let answer = this.post(request).await;
-                this.take(sent, answer.as_ref().and_then(|body| serde_json::from_slice(body).ok()));
+                this.take(sent, answer.as_ref().and_then(|answer| answer.grant));
                 if answer.is_none() {
                     this.retry().await;
                 }
@@ -143,23 +150,55 @@ impl Delivery {
         let body = body.inspect_err(|error| tracing::error!(%error, "a report cannot be written")).ok()?;
         // Only now, because the encoder must have seen the inventories in this report.
         let to = PeerAddress::from(record.nodes.get(&leader)?);
-        Some(Request { to, path: path.to_string(), body, sequence, limit })
+        let may_stream = record.is_excerpt() && record.has_format(OPERATOR);
+        Some(Request { to, path, body, sequence, limit, asks_for_lease: false, may_stream })
     }
 
-    /// Returns the body of the answer if the controller has accepted the report.
-    async fn post(&self, Request { to, path, body, sequence, limit }: Request) -> Option<bytes::Bytes> {
+    fn stream(&self) -> MutexGuard<'_, Option<Arc<ReportStream>>> {
+        self.stream.lock().expect("nothing panics while it holds the stream")
+    }
+
+    /// Returns `None` if the report may not have arrived. A heartbeat on a stream gets an empty answer.
+    async fn post(&self, request: Request) -> Option<Answer> {
+        self.stream().take_if(|stream| !request.may_stream || !stream.leads_to(request.to.node));
+        let stream = self.stream().clone();
+        let answer = match stream {
+            Some(stream) => {
+                stream.send(&request.body, request.sequence, request.asks_for_lease, request.limit).await.ok()?
+            }
+            None => Some(self.post_alone(request).await?),
+        };
+        if let Some(answer) = &answer {
+            // A controller that reaches this node may still reach too few voters.
+            self.reachability.note_controller_quorum(answer.no_quorum.clone());
+            self.encoder().on_accepted(answer.sequence);
+        }
+        Some(answer.unwrap_or_default())
+    }
+
+    /// Sends the report as a request of its own. If the controller accepts it, a worker's next reports go on a stream.
+    async fn post_alone(&self, request: Request) -> Option<Answer> {
+        let Request { to, path, body, sequence, limit, asks_for_lease, may_stream } = request;
+        let path = if asks_for_lease { format!("{path}?lease=true") } else { path.to_string() };
         let answer = self.peers.post_json(&to, Lane::Report, &path, body, limit).await;
         let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot report to the controller")).ok()?;
-        // A controller that reaches this node may still reach too few voters.
-        let no_quorum = answer.headers().get(&NO_QUORUM).and_then(|why| why.to_str().ok());
-        self.reachability.note_controller_quorum(no_quorum.map(str::to_string));
-        if answer.status() == StatusCode::CONFLICT {
-            self.encoder().on_refused(sequence);
+        let no_quorum = answer.headers().get(&NO_QUORUM).and_then(|why| why.to_str().ok()).map(str::to_string);
+        if !answer.status().is_success() {
+            self.reachability.note_controller_quorum(no_quorum);
+            if answer.status() == StatusCode::CONFLICT {
+                self.encoder().on_refused(sequence);
+            }
+            return None;
         }
-        answer.status().is_success().then(|| {
-            self.encoder().on_accepted(sequence);
-            answer.into_body()
-        })
+        if may_stream {
+            let again = self.again.clone();
+            let on_end = async move {
+                tokio::time::sleep(RETRY).await;
+                again.notify_one();
+            };
+            self.stream().get_or_insert_with(|| Arc::new(ReportStream::open(&self.peers, to, on_end)));
+        }
+        Some(Answer { sequence, grant: serde_json::from_slice(answer.body()).ok(), no_quorum, median_clock: None })
     }
 
     async fn retry(&self) {

@@ -8,4 +8,5 @@ pub mod metrics;
 pub mod node_metrics;
 pub mod report;
 pub mod software;
+mod stream;
 mod thin_lines;

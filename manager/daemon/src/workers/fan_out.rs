@@ -1,35 +1,26 @@
 //! On a keeper: streams the record's changes to the workers that have subscribed.
 //!
-//! A change of a worker's own clusters goes out at once. A broadcast costs one write for each worker, so it waits a moment for more
-//! changes, unless it announces a new leader.
+//! A change of a worker's own clusters goes out at once. Other changes go to all workers in a broadcast, at the times of `broadcast_pace`.
 
+use super::broadcast_pace::{Pace, calc_pause};
 use crate::network::json_body::Json;
 use crate::network::peers::PeerAddress;
+use crate::network::report_lines::body_of;
 use crate::tasks;
-use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode};
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_types::record::excerpt::{
-    BEAT_EVERY, CommonChange, ControllerSeen, Feed, FrameKind, Subscriber, Subscription, frame,
-};
+use pgstead_types::record::excerpt::{CommonChange, ControllerSeen, Feed, FrameKind, Subscriber, Subscription, frame};
 use pgstead_types::{NodeId, Tick};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// The response header with [`Consensus::released_at`] as JSON.
 pub(super) const RELEASED_AT: HeaderName = HeaderName::from_static("pgstead-released-at");
 
-/// The pause between broadcasts, for each stream. A write takes about a tenth of it.
-const PAUSE_PER_STREAM: Duration = Duration::from_micros(500);
-/// A worker can use a lease only when it has the grant's revision, and the shortest lease is renewed every 400 ms.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// This many broadcasts of new leaders may follow each other after a tenth of the pause. That covers the loss of a host.
-const BURST: u32 = 12;
 /// A stream with more unsent messages ends. Its worker subscribes again, and gets their sum.
 const QUEUE_MAX: usize = 256;
 const WAITING_MAX: usize = 2048;
@@ -74,7 +65,7 @@ impl FanOut {
     /// Answers the subscription of `node`, which has proved its key.
     pub fn serve(&self, node: NodeId, asked: Subscription) -> Response {
         let (released_at, record) = (self.consensus.released_at(node), self.consensus.record());
-        let (queue, mut messages) = mpsc::channel(QUEUE_MAX);
+        let (queue, messages) = mpsc::channel(QUEUE_MAX);
         let why = if !is_keeper(&self.consensus) {
             "it does not keep the full record"
         } else if asked.recovery != self.consensus.recovery() {
@@ -89,10 +80,7 @@ impl FanOut {
         } else if self.waiting.try_send(Waiting { node, asked, queue }).is_err() {
             "too many workers are subscribing"
         } else {
-            let body = futures::stream::poll_fn(move |context| {
-                messages.poll_recv(context).map(|next| next.map(Ok::<_, Infallible>))
-            });
-            let mut answer = Response::new(Body::from_stream(body));
+            let mut answer = Response::new(body_of(messages));
             answer
                 .headers_mut()
                 .extend(released_at.and_then(|at| HeaderValue::try_from(json(&at)).ok()).map(|at| (RELEASED_AT, at)));
@@ -142,6 +130,7 @@ async fn run(consensus: Consensus<TokioRuntime>, mut arrivals: mpsc::Receiver<Wa
             if streams.open.is_empty() {
                 streams.feed.note_broadcast();
             }
+            streams.pace.on_record(record.revision, streams.feed.has_new_leader(), now);
             if !streams.open.is_empty() || !waiting.is_empty() {
                 let is_heard = leads.leader.is_some()
                     && (elected_at.is_some_and(|at| now.since(at) < HEARD_WITHIN) || hears_controller(&consensus));
@@ -191,38 +180,20 @@ struct Streams {
     whole: Option<(u64, Bytes)>,
     /// The number of removed nodes whose streams are closed.
     removed: usize,
-    broadcast_at: Tick,
-    broadcast_revision: u64,
-    /// Each broadcast moves this time on by one pause. The burst is used up when it lies [`BURST`] pauses ahead.
-    paid_until: Tick,
+    pace: Pace,
 }
 
 impl Streams {
     fn new(feed: Feed, now: Tick) -> Self {
-        let broadcast_revision = feed.record().revision;
-        Self {
-            feed,
-            open: BTreeMap::new(),
-            whole: None,
-            removed: 0,
-            broadcast_at: now,
-            broadcast_revision,
-            paid_until: now,
-        }
+        Self { pace: Pace::new(feed.record().revision, now), feed, open: BTreeMap::new(), whole: None, removed: 0 }
     }
 
     fn pause(&self) -> Duration {
-        PAUSE_PER_STREAM.saturating_mul(u32::try_from(self.open.len()).unwrap_or(u32::MAX)).min(PAUSE_MAX)
+        calc_pause(self.open.len())
     }
 
     fn broadcast_due(&self) -> Tick {
-        let pause = self.pause();
-        let wait = match () {
-            () if self.feed.has_new_leader() && self.paid_until.since(self.broadcast_at) < pause * BURST => pause / 10,
-            () if self.feed.record().revision != self.broadcast_revision => pause,
-            () => BEAT_EVERY,
-        };
-        self.broadcast_at + wait
+        self.pace.calc_due(self.pause())
     }
 
     /// Updates the workers whose own part has changed.
@@ -248,8 +219,8 @@ impl Streams {
             queue.try_send(message).is_ok()
         });
         self.feed.note_broadcast();
-        self.paid_until = self.paid_until.max(now) + self.pause();
-        (self.broadcast_at, self.broadcast_revision) = (now, self.feed.record().revision);
+        let pause = self.pause();
+        self.pace.on_broadcast(self.feed.record().revision, pause, now);
     }
 
     fn admit(mut self, waiting: Vec<Waiting>, mark: &[u8]) -> Self {

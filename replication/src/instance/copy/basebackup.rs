@@ -91,7 +91,10 @@ impl Instance {
         create_data_directory(&self.config()).await?;
         write_upstream_certificates(&self.config(), source)?;
         let (conninfo, slot) = (source.follow().copy_conninfo(&config), config.incarnation.to_string());
-        let options = Vec::from_iter(compression.map(|method| format!("--compress=server-{method}:level=1")));
+        let mut options = Vec::from_iter(compression.map(|method| format!("--compress=server-{method}:level=1")));
+        // `pg_basebackup` takes rates from 32 kB to 1024 MB.
+        let kilobytes = source.copy_rate_max.map(|rate| (rate.0 >> 10).clamp(32, 1 << 20));
+        options.extend(kilobytes.map(|rate| format!("--max-rate={rate}k")));
         let copied = pg_basebackup(&config, &conninfo, &slot, options, progress).await;
         // A head's `pg_tblspc` is read-only. Postgres 15 copies that mode first, and fails at a folded tablespace. The next attempt then
         // fetches the rest page by page.

@@ -63,6 +63,9 @@ pub struct UpstreamSource {
     /// Whether the upstream is in another region.
     #[serde(default)]
     pub is_far: bool,
+    /// The most bytes per second at which `pg_basebackup` reads the data files. WAL is not slowed.
+    #[serde(default)]
+    pub copy_rate_max: Option<pgstead_types::Bytes>,
     pub cert_pem: String,
     pub key_pem: Secret,
 }

@@ -1,6 +1,8 @@
 //! Joins a simulated node through the API, and connects it to real daemons with its own key.
 
 use anyhow::Context;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -8,10 +10,13 @@ use pgstead_api::backend::JoinRequest;
 use pgstead_api::client::Client;
 use pgstead_types::{NodeId, Secret};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
+use std::convert::Infallible;
 use std::sync::Arc;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// The address of a real daemon.
 #[derive(Clone, Debug)]
@@ -77,7 +82,7 @@ impl Identity {
 /// It closes when its last clone and its last response are dropped.
 #[derive(Clone)]
 pub(super) struct Connection {
-    sender: http2::SendRequest<http_body_util::Full<Bytes>>,
+    sender: http2::SendRequest<Body>,
     to: NodeId,
 }
 
@@ -87,7 +92,12 @@ impl Connection {
     }
 
     pub async fn post(&mut self, path: &str, json: Vec<u8>) -> anyhow::Result<hyper::Response<Incoming>> {
+        self.post_body(path, Full::new(Bytes::from(json)).boxed_unsync()).await
+    }
+
+    pub async fn post_body(&mut self, path: &str, body: Body) -> anyhow::Result<hyper::Response<Incoming>> {
         let request = hyper::Request::post(format!("https://node{path}")).header("content-type", "application/json");
-        self.sender.send_request(request.body(json.into())?).await.context("the request has no answer")
+        let request = request.body(body)?;
+        self.sender.send_request(request).await.context("the request has no answer")
     }
 }

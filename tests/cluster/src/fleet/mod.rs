@@ -7,6 +7,7 @@ mod connection;
 mod host;
 mod node;
 mod postgres;
+mod report_stream;
 mod world;
 
 pub use world::Counts;
@@ -148,6 +149,22 @@ impl Fleet {
         self.world().is_writing = is_writing;
     }
 
+    /// Keeps all copies of members from ending, or lets them end.
+    pub fn hold_copies(&self, holds: bool) {
+        let mut world = self.world();
+        world.holds_copies = holds;
+        world.wake(&Vec::from_iter(self.running.keys().copied()));
+    }
+
+    /// Waits for this many unfinished copies, and returns the source and the target worker of all.
+    pub async fn wait_for_copies(&self, count: usize) -> anyhow::Result<Vec<(usize, usize)>> {
+        self.wait_for("copies have begun", |world| {
+            let copies = Vec::from_iter(world.clusters.values().flat_map(|members| members.copies()));
+            if copies.len() >= count { Ok(copies) } else { Err(format!("{copies:?}")) }
+        })
+        .await
+    }
+
     /// The number of clusters that each running worker leads.
     pub fn leaders(&self) -> BTreeMap<usize, usize> {
         let mut counts: BTreeMap<usize, usize> = self.running.keys().map(|index| (*index, 0)).collect();
@@ -160,8 +177,9 @@ impl Fleet {
     /// Waits until every cluster takes writes.
     pub async fn wait_until_serving(&self) -> anyhow::Result<()> {
         self.wait_for("all clusters take writes", |world| {
-            let serving = world.clusters.values().filter_map(postgres::Members::serving_node).count();
-            if serving == self.clusters { Ok(()) } else { Err(format!("{serving} of {} do", self.clusters)) }
+            // Counting on after the first cluster that does not serve would slow the failovers down.
+            let serving = world.clusters.values().map_while(postgres::Members::serving_node).count();
+            if serving == self.clusters { Ok(()) } else { Err(format!("{serving} or more of {} do", self.clusters)) }
         })
         .await
     }

@@ -1,8 +1,11 @@
 //! One run of a simulated worker's daemon. It follows a keeper's stream, runs the real agent for its members, reports to the controller,
 //! and renews its lease. The intervals and time limits are those of the real daemon.
+//!
+//! A thousand nodes share one processor. So a node writes a plain heartbeat by itself when the encoder would find nothing else to send.
 
 use super::connection::{Connection, Identity, Keeper};
 use super::host;
+use super::report_stream::ReportStream;
 use super::world::World;
 use anyhow::{Context, ensure};
 use http_body_util::BodyExt;
@@ -32,8 +35,9 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_millis(2500);
 const ON_CONTROLLER_MAX: Duration = Duration::from_secs(30);
 const POOL_CHECK_EVERY: Duration = Duration::from_secs(10);
-/// The WAL that a writing leader commits between two heartbeats.
+/// The WAL that a writing leader commits between two of its full reports.
 const WRITE_BYTES: u64 = 50_000;
+const ROUND_TRIP_US: u64 = 200;
 
 pub(super) struct Daemon {
     index: usize,
@@ -61,6 +65,46 @@ struct State {
     written_bytes: u64,
     pool_checked_at: Option<Tick>,
     usage: Option<(Tick, Arc<NodeUsage>)>,
+    /// Whether a member leads under a lease.
+    leads: bool,
+    /// Whether the controller has accepted a request since the last stream began.
+    may_stream: bool,
+    /// The sequence numbers of the encoder's last message, and of the newest one that the controller has accepted.
+    encoded: u64,
+    accepted: u64,
+    gauges_sent_at: Tick,
+    /// Until then nothing in the report is due, unless the node is woken.
+    calm_until: Option<Tick>,
+}
+
+impl State {
+    fn asks_for_lease(&mut self, now: Tick) -> bool {
+        let is_due = self.lease_asked_at.is_none_or(|at| now.since(at) >= LeaseTimes::default().renew_after());
+        if is_due && self.leads {
+            self.lease_asked_at = Some(now);
+        }
+        is_due && self.leads
+    }
+
+    /// Counts a lease that has ended, and takes a granted one.
+    fn keep_lease(&mut self, world: &Mutex<World>, now: Tick) {
+        let had_lease = self.lease_end.is_some();
+        if self.lease_end.take_if(|end| *end <= now).is_some() {
+            lock(world).counts.ended_leases += 1;
+        }
+        let usable = self.granted.take_if(|(_, revision)| *revision <= self.record.revision);
+        self.lease_end = self.lease_end.max(usable.map(|(end, _)| end).filter(|end| *end > now));
+        if had_lease != self.lease_end.is_some() {
+            self.calm_until = None;
+        }
+    }
+}
+
+/// The connection to the controller.
+#[derive(Clone)]
+struct Link {
+    connection: Connection,
+    stream: Option<ReportStream>,
 }
 
 struct Message {
@@ -70,6 +114,7 @@ struct Message {
     limit: Duration,
     made_at: Tick,
     asks_for_lease: bool,
+    is_encoded: bool,
 }
 
 fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -156,6 +201,7 @@ impl Daemon {
             (mark.revision, mark.next_event, mark.nodes);
         if (state.controller.node, state.controller.term) != (mark.controller.node, mark.controller.term) {
             state.encoder.restart();
+            state.calm_until = None;
             self.wake.notify_one();
         }
         if mark.controller.node.is_some() && mark.controller.term > world.controller.term {
@@ -178,38 +224,47 @@ impl Daemon {
     }
 
     async fn keep_reporting(self: &Arc<Self>) -> Infallible {
-        let (mut connection, mut lease_requests) = (None, JoinSet::new());
+        let (mut link, mut tasks) = (None, JoinSet::new());
         loop {
-            while lease_requests.try_join_next().is_some() {}
+            while tasks.try_join_next().is_some() {}
             let begun = Tick::now();
-            let wait = match self.report(&mut connection, &mut lease_requests).await {
+            let wait = match self.report(&mut link, &mut tasks).await {
                 Ok(()) => (begun + HEARTBEAT).since(Tick::now()),
                 Err(_) => RETRY,
             };
-            let _ = timeout(wait, self.wake.notified()).await;
+            if timeout(wait, self.wake.notified()).await.is_ok() {
+                lock(&self.state).calm_until = None;
+            }
         }
     }
 
-    async fn report(
-        self: &Arc<Self>,
-        held: &mut Option<Connection>,
-        lease_requests: &mut JoinSet<()>,
-    ) -> anyhow::Result<()> {
-        let members = self.run_agents();
+    async fn report(self: &Arc<Self>, held: &mut Option<Link>, tasks: &mut JoinSet<()>) -> anyhow::Result<()> {
+        lock(&self.state).keep_lease(&self.world, Tick::now());
+        let heartbeat = self.try_heartbeat();
+        let members = if heartbeat.is_some() { Vec::new() } else { self.run_agents() };
         let controller = lock(&self.state).controller.node;
         let to =
             self.keepers.iter().find(|keeper| Some(keeper.node) == controller).context("no controller is known")?;
-        let connection = match held.take().filter(|connection| connection.is_open_to(to.node)) {
-            Some(connection) => connection,
-            None => timeout(FIRST_BYTES_TIMEOUT, self.identity.connect(to)).await??,
+        let mut link = match held.take().filter(|link| link.connection.is_open_to(to.node)) {
+            Some(link) => link,
+            None => {
+                lock(&self.state).may_stream = false;
+                Link { connection: timeout(FIRST_BYTES_TIMEOUT, self.identity.connect(to)).await??, stream: None }
+            }
         };
-        let (connection, message) = (held.insert(connection).clone(), self.encode(members)?);
+        link.stream.take_if(|stream| stream.has_ended());
+        if std::mem::take(&mut lock(&self.state).may_stream) && link.stream.is_none() {
+            let (stream, reader) = ReportStream::open(link.connection.clone());
+            link.stream = Some(stream);
+            tasks.spawn(reader);
+        }
+        let (link, message) = (held.insert(link).clone(), heartbeat.map_or_else(|| self.encode(members), Ok)?);
         if !message.asks_for_lease {
-            return self.deliver(connection, message).await;
+            return self.deliver(link, message).await;
         }
         let this = self.clone();
-        lease_requests.spawn(async move {
-            if this.deliver(connection, message).await.is_err() {
+        tasks.spawn(async move {
+            if this.deliver(link, message).await.is_err() {
                 lock(&this.state).lease_asked_at = None;
                 sleep(RETRY).await;
                 this.wake.notify_one();
@@ -218,40 +273,69 @@ impl Daemon {
         Ok(())
     }
 
-    async fn deliver(&self, mut connection: Connection, message: Message) -> anyhow::Result<()> {
+    async fn deliver(&self, link: Link, message: Message) -> anyhow::Result<()> {
         lock(&self.world).counts.report_bytes += message.json.len() as u64;
-        let (path, limit) = match message.asks_for_lease {
-            true => (format!("{UPDATE_PATH}?lease=true"), message.limit + GRANT_TIMEOUT),
-            false => (UPDATE_PATH.to_string(), message.limit),
+        let limit = if message.asks_for_lease { message.limit + GRANT_TIMEOUT } else { message.limit };
+        let grant = match link.stream {
+            Some(stream) => {
+                let Some(answered) = stream.send(&message.json, message.sequence, message.asks_for_lease)? else {
+                    return Ok(());
+                };
+                timeout(limit, answered).await??
+            }
+            None => timeout(limit, self.post(link.connection, &message)).await??,
         };
-        let exchange = async {
-            let (head, body) = connection.post(&path, message.json).await?.into_parts();
-            anyhow::Ok((head.status, body.collect().await?.to_bytes()))
-        };
-        let (status, body) = timeout(limit, exchange).await??;
         let mut state = lock(&self.state);
-        if status == hyper::StatusCode::CONFLICT {
-            state.encoder.on_refused(message.sequence);
+        if message.is_encoded {
+            state.encoder.on_accepted(message.sequence);
+            state.accepted = state.accepted.max(message.sequence);
         }
-        ensure!(status.is_success(), "the controller answers {status}");
-        state.encoder.on_accepted(message.sequence);
         lock(&self.world).heard_in.insert(self.index, message.term);
         if message.asks_for_lease {
-            let grant: LeaseGrant = serde_json::from_slice(&body)?;
+            let grant = grant.context("no lease is granted")?;
             state.granted = Some((message.made_at + Duration::from_millis(grant.lease_ms), grant.revision));
         }
         Ok(())
+    }
+
+    async fn post(&self, mut connection: Connection, message: &Message) -> anyhow::Result<Option<LeaseGrant>> {
+        let path = if message.asks_for_lease { format!("{UPDATE_PATH}?lease=true") } else { UPDATE_PATH.to_string() };
+        let (head, body) = connection.post(&path, message.json.clone()).await?.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let mut state = lock(&self.state);
+        if head.status == hyper::StatusCode::CONFLICT {
+            state.encoder.on_refused(message.sequence);
+            state.calm_until = None;
+        }
+        ensure!(head.status.is_success(), "the controller answers {}", head.status);
+        state.may_stream = true;
+        Ok(serde_json::from_slice(&body).ok())
+    }
+
+    /// The message of the encoder for a report in which only paced gauges have changed.
+    fn try_heartbeat(&self) -> Option<Message> {
+        let (mut state, now) = (lock(&self.state), Tick::now());
+        state.calm_until.filter(|until| now < *until && state.accepted == state.encoded)?;
+        state.sequence += 1;
+        let (session, sequence, base, revision) = (self.session, state.sequence, state.accepted, state.record.revision);
+        let clock = WallTime::now().0;
+        Some(Message {
+            json: format!(r#"{{"head":[{session},{sequence},{base},{revision},{clock},{ROUND_TRIP_US}]}}"#)
+                .into_bytes(),
+            sequence,
+            term: state.controller.term,
+            limit: SEND_TIMEOUT,
+            made_at: now,
+            asks_for_lease: state.asks_for_lease(now),
+            is_encoded: false,
+        })
     }
 
     /// Brings each member in line with the record, and returns the members' reports.
     fn run_agents(&self) -> Vec<MemberReport> {
         let (mut state, mut world, now) = (lock(&self.state), lock(&self.world), Tick::now());
         let (state, me) = (&mut *state, self.identity.node);
-        if state.lease_end.take_if(|end| *end <= now).is_some() {
-            world.counts.ended_leases += 1;
-        }
-        let usable = state.granted.take_if(|(_, revision)| *revision <= state.record.revision);
-        state.lease_end = state.lease_end.max(usable.map(|(end, _)| end).filter(|end| *end > now));
+        let holds_copies = world.holds_copies;
         let writes = world.is_writing && now.since(state.written_at) >= HEARTBEAT / 2;
         if writes {
             (state.written_at, state.written_bytes) = (now, state.written_bytes + WRITE_BYTES);
@@ -259,7 +343,7 @@ impl Daemon {
         let (mut reports, mut leads) = (Vec::new(), false);
         for (cluster, member) in state.record.held_on(me) {
             let members = world.clusters.entry(cluster.id).or_default();
-            let changed = members.run_agent(self.index, cluster, member.id);
+            let changed = members.run_agent(self.index, cluster, member.id, holds_copies);
             if writes {
                 members.write(member.id, WRITE_BYTES);
             }
@@ -274,6 +358,7 @@ impl Daemon {
                 Err(why) => _ = world.failure.get_or_insert(why.to_string()),
             }
         }
+        state.leads = leads;
         if !leads {
             (state.lease_end, state.granted) = (None, None);
         }
@@ -292,14 +377,9 @@ impl Daemon {
         if is_pool_due {
             state.pool_checked_at = Some(now);
         }
+        let asks_for_lease = state.asks_for_lease(now);
         let cluster_of = |seen: &MemberReport| state.record.clusters.get(&seen.cluster);
-        let leads =
-            |seen: &MemberReport| cluster_of(seen).and_then(|held| leads_under_lease(held, seen.member)).is_some();
-        let asks_for_lease =
-            is_due(state.lease_asked_at, LeaseTimes::default().renew_after()) && members.iter().any(leads);
-        if asks_for_lease {
-            state.lease_asked_at = Some(now);
-        }
+        let is_awaited = members.iter().any(|seen| awaits_positions(cluster_of(seen), seen));
         state.sequence += 1;
         let (pause, serial) = (calc_gauge_pause(members.len()), u64::from(u32::MAX));
         let report = NodeReport {
@@ -310,7 +390,7 @@ impl Daemon {
             storage: is_pool_due.then(|| host::storage(((members.len() as u64) << 30) + state.written_bytes)),
             members,
             findings: Vec::new(),
-            round_trip_us: Some(200),
+            round_trip_us: Some(ROUND_TRIP_US),
             usage: state.usage.as_ref().map(|(_, usage)| usage.clone()),
             version: Some(env!("CARGO_PKG_VERSION").into()),
             software: (state.sequence == 1).then(host::software),
@@ -329,6 +409,13 @@ impl Daemon {
             hooks: Default::default(),
         };
         let update = state.encoder.encode(report, now, pause, |seen| awaits_positions(cluster_of(seen), seen));
+        if update.is_whole() || is_due(Some(state.gauges_sent_at), pause) {
+            state.gauges_sent_at = now;
+        }
+        let usage_due = state.usage.as_ref().map(|(at, _)| *at + Duration::from_millis(every_ms.into()));
+        let due =
+            [Some(state.gauges_sent_at + pause), usage_due, state.pool_checked_at.map(|at| at + POOL_CHECK_EVERY)];
+        (state.encoded, state.calm_until) = (state.sequence, due.into_iter().flatten().min().filter(|_| !is_awaited));
         let nodes = if update.is_whole() { u32::try_from(state.node_count)? } else { 0 };
         Ok(Message {
             json: serde_json::to_vec(&update)?,
@@ -337,6 +424,7 @@ impl Daemon {
             limit: SEND_TIMEOUT + WHOLE_TIMEOUT_PER_NODE * nodes,
             made_at: now,
             asks_for_lease,
+            is_encoded: true,
         })
     }
 }

@@ -39,12 +39,26 @@ impl Members {
         self.0.values().find(|instance| instance.seen.as_primary().is_some_and(serves)).map(|instance| instance.node)
     }
 
+    /// The source and the target node of each copy that has not ended.
+    pub fn copies(&self) -> impl Iterator<Item = (usize, usize)> {
+        let empty =
+            self.0.values().filter(|instance| instance.seen.volume_present && instance.seen.identity().is_none());
+        empty.filter_map(move |instance| Some((self.serving_node()?, instance.node)))
+    }
+
     /// Runs the agent for a member until it has no action. Returns the nodes whose reports may have changed.
-    pub fn run_agent(&mut self, node: usize, cluster: &ClusterRecord, member: MemberId) -> anyhow::Result<Vec<usize>> {
+    pub fn run_agent(
+        &mut self,
+        node: usize,
+        cluster: &ClusterRecord,
+        member: MemberId,
+        holds_copies: bool,
+    ) -> anyhow::Result<Vec<usize>> {
         let new = || Instance { node, seen: without_volume(cluster.id, member), end_of_wal: FIRST_POSITION };
         self.0.entry(member).or_insert_with(new).seen.revision = cluster.revision;
         for done in 0..ACTIONS_MAX {
-            let Some(action) = pgstead_agent::decide(cluster, member, &self.0[&member].seen).action else {
+            let action = pgstead_agent::decide(cluster, member, &self.0[&member].seen).action;
+            let Some(action) = action.filter(|action| !(holds_copies && matches!(action, Action::Clone { .. }))) else {
                 return Ok(if done == 0 { Vec::new() } else { self.nodes() });
             };
             self.execute(cluster, member, action)?;

@@ -13,6 +13,8 @@ pub(super) struct World {
     /// Tells each node that a member or its record has changed.
     pub wakers: Vec<Arc<Notify>>,
     pub is_writing: bool,
+    /// While this is set, no copy of a member ends.
+    pub holds_copies: bool,
     pub counts: Counts,
     /// When a node last received a newer revision.
     pub changed_at: Tick,

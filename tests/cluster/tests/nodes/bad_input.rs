@@ -177,7 +177,7 @@ async fn strangers(bed: &Bed) -> anyhow::Result<()> {
     let (first, _) = identity(1)?;
     let (_, second) = identity(2)?;
     let about_first = node(&first, 1).to_string();
-    for route in ["/internal/node", "/internal/raft", "/internal/report", "/internal/update"] {
+    for route in ["/internal/node", "/internal/raft", "/internal/report", "/internal/update", "/internal/updates"] {
         let head = format!("POST {route} HTTP/1.1\r\nContent-Type: application/json");
         let nobody = send(bed, 1, None, &head, about_first.as_bytes()).await?;
         ensure!(nobody.status == 403, "without a certificate {route} answered {nobody:?}");

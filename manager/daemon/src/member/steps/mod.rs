@@ -3,6 +3,7 @@
 pub mod address_change;
 mod adopted_directory;
 mod change_environment;
+pub mod copy_rate;
 pub mod execute;
 pub mod fetch_delta;
 pub mod fetch_wal;

@@ -74,6 +74,10 @@ impl Executor<'_> {
         if self.instance.has_unfinished_copy() && self.resume_from(source, progress).await? {
             return Ok(());
         }
+        let source = &UpstreamSource { copy_rate_max: self.observe_copy_rate_max().await, ..source.clone() };
+        if let Some(rate) = source.copy_rate_max {
+            tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, bytes_per_second = rate.0, "is copied at a limited rate");
+        }
         let copied = match self.far_node_of(source.of.source()) {
             Some(_) => self.instance.copy_compressed_from(source, progress).await,
             None => self.instance.copy_from(source, progress).await,

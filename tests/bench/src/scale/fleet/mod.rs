@@ -248,8 +248,16 @@ impl Bench {
             "a zone dies",
             format!("{failovers} failovers in {seconds:.1} s, with {entries} entries; {memory}; {}", spent.others()),
         );
+        row(
+            "",
+            format!(
+                "{:.1} s of CPU; {} leases of running nodes ended meanwhile",
+                spent.cpu_ms / 1000.0,
+                spent.ended_leases
+            ),
+        );
         tokio::time::sleep(AFTER_LOSS).await;
-        row("", format!("{} leases of running nodes ended", self.since(&before)?.ended_leases));
+        row("", format!("{} leases had ended {AFTER_LOSS:?} later", self.since(&before)?.ended_leases));
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::support::{Bed, LATER};
 use anyhow::Context;
+use pgstead_api::view::NodeServiceView;
 use pgstead_cluster_tests::fleet::Fleet;
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
@@ -72,4 +73,41 @@ async fn simulated_workers_write_without_an_entry_and_survive_the_loss_of_a_zone
     let failovers = fleet.counts().confirmations - before.confirmations;
     anyhow::ensure!(led > 0 && failovers >= led, "{failovers} failovers for {led} leaders");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn simulated_workers_replace_a_lost_zone_with_few_copies_at_a_time() -> anyhow::Result<()> {
+    let mut fleet = Fleet::start().await?;
+    fleet.join(18).await?;
+    fleet.create(0..24).await?;
+    fleet.wait_until_settled(Duration::from_secs(1)).await?;
+    // Placement prefers these empty nodes for every copy.
+    fleet.join(3).await?;
+    fleet.hold_copies(true);
+    let lost = fleet.workers_in_zone_of(1);
+    fleet.kill(&lost).await;
+    fleet.wait_until_serving().await?;
+    for worker in &lost {
+        fleet.client().await?.set_node_service(&format!("s{worker}"), NodeServiceView::Draining).await?;
+    }
+    // Each of the six lost nodes with members may have two moves, and the deployment eight.
+    fleet.wait_for_copies(8).await?;
+    fleet.wait_until_settled(Duration::from_secs(3)).await?;
+    let copies = fleet.wait_for_copies(8).await?;
+    let is_spread = |(from, to): &(usize, usize)| {
+        copies.iter().filter(|copy| copy.0 == *from).count() <= 2
+            && copies.iter().filter(|copy| copy.1 == *to).count() <= 2
+    };
+    anyhow::ensure!(copies.len() == 8 && copies.iter().all(is_spread), "these copies run: {copies:?}");
+
+    fleet.hold_copies(false);
+    let client = fleet.client().await?;
+    let all_have_left = async || {
+        let mut left = 0;
+        for worker in &lost {
+            left += client.node(&format!("s{worker}")).await.map_err(|error| error.to_string())?.members.len();
+        }
+        if left == 0 { Ok(()) } else { Err(format!("{left} members are on the lost nodes")) }
+    };
+    fleet.bed.wait_for("the other copies have followed", Duration::from_secs(240), all_have_left).await
 }

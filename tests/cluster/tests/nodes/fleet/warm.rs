@@ -224,3 +224,19 @@ mod long {
         Ok(())
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_warm_standby_takes_a_quarter_of_the_slower_rate() -> anyhow::Result<()> {
+    let config = "disk_rate = \"100MB\"\nnetwork_rate = \"4MB\"".into();
+    let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
+    bed.run_command("cluster create app --members 2").await?;
+    let on_leader = bed.superuser("app", "app").await?;
+    bed.run_command("cluster update app --warm 1 --no-wait").await?;
+    let is_limited = async || {
+        let query = "SELECT query FROM pg_stat_activity WHERE query LIKE 'BASE_BACKUP%'";
+        let rows = on_leader.query(query, &[]).await.map_err(|error| error.to_string())?;
+        let commands = Vec::from_iter(rows.iter().map(|row| row.get::<_, String>(0)));
+        commands.iter().any(|command| command.contains("MAX_RATE 1024")).then_some(()).ok_or(format!("{commands:?}"))
+    };
+    bed.wait_for("the leader sends 1 MB a second", LATER, is_limited).await
+}
