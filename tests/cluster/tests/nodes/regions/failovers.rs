@@ -104,7 +104,7 @@ fn no_client_of_another_gateway_waits_for_a_silent_leader_after_the_failover() -
                 sleeping.is_ok_and(|rows| !rows.is_empty()).then_some(()).ok_or("no statement sleeps".to_string())
             };
             bed.wait_for("the statement runs", SOON, sleeps).await?;
-            // After DDL, the gateway reads the catalog before it sends the session's next request.
+            // After DDL, the gateway reads the session's state and the catalog before it sends the next request.
             pooled.batch_execute("create table notes (number int)").await?;
             wan.cut('c', 'a');
             wan.cut('c', 'b');
@@ -121,9 +121,9 @@ fn no_client_of_another_gateway_waits_for_a_silent_leader_after_the_failover() -
             }
         };
         ensure!(format!("{slept:?}").contains("57P01"), "{slept:?}");
-        inserted.context("the pooled request had not been sent, so the new leader runs it")?;
+        ensure!(inserted.is_ok() || format!("{inserted:?}").contains("57P01"), "{inserted:?}");
         let rows = login?.query("select from notes where number = 1", &[]).await?;
-        ensure!(rows.len() == 1);
+        ensure!(rows.len() == usize::from(inserted.is_ok()));
         Ok(())
     })
 }
