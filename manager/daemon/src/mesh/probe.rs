@@ -5,8 +5,6 @@ use pgstead_types::network::mesh::NODES_MAX;
 /// A path is known by its relay's number, or by this value.
 pub const DIRECT: u8 = 0;
 const MAGIC: [u8; 4] = *b"pgm1";
-/// A longer probe is padded to the size of the MTU.
-pub const SMALL_BYTES: usize = 46;
 
 /// A set of paths, or of nodes' numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,6 +42,7 @@ pub struct Probe {
 }
 
 impl Probe {
+    /// Pads the probe to `bytes`, if it is shorter.
     pub fn encode(&self, bytes: usize) -> Vec<u8> {
         let mut message = MAGIC.to_vec();
         for word in [self.session, self.round, self.hears.0, self.hears_large.0, self.reaches.0] {
@@ -51,7 +50,7 @@ impl Probe {
         }
         message.extend([self.path, self.carries_traffic.into()]);
         message.extend(self.may_rest.then_some(1u8));
-        message.resize(bytes.max(SMALL_BYTES), 0);
+        message.resize(bytes.max(message.len()), 0);
         message
     }
 
@@ -82,12 +81,17 @@ impl Probe {
 mod tests {
     use super::*;
 
+    /// The size of the smallest probe.
+    const SMALL_BYTES: usize = 46;
+
     #[test]
     fn a_probe_survives_padding_and_no_damage_makes_the_parser_panic() {
         let hears: Numbers = [0, 32, 200].into_iter().collect();
         assert!(hears.has(0) && hears.has(32) && !hears.has(1) && !hears.has(200));
         let probe = Probe { session: 7, round: 9, hears, path: 32, carries_traffic: true, ..Probe::default() };
         assert_eq!(Probe::decode(&probe.encode(1252)), Some(probe));
+        let resting = Probe { may_rest: true, ..probe };
+        assert_eq!([0, 1252].map(|bytes| Probe::decode(&resting.encode(bytes))), [Some(resting); 2]);
         let whole = probe.encode(0);
         assert_eq!(Probe::decode(&whole), Some(probe));
         for at in 0..SMALL_BYTES {
