@@ -106,7 +106,11 @@ async fn inquire(listener: Listener, controller: ControllerHandle, node: NodeId,
     if witnesses.is_empty() || took >= SILENCE_MAX || peers.pulses().is_heard_since(node, since) {
         return;
     }
-    if is_controller && !membership.has_quorum_without(&unconvinced) {
+    // A controller that hears no majority may be the one that is cut off. The witness's answers are not noted.
+    if !is_controller {
+        unconvinced.retain(|voter| !record.is_witness(*voter) && !peers.pulses().is_heard_since(*voter, since));
+    }
+    if !membership.has_quorum_without(&unconvinced) {
         return;
     }
     let name = record.nodes.get(&node).map_or("?", |node| node.name.as_str());
