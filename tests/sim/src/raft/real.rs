@@ -93,6 +93,11 @@ struct NodeTransport {
 }
 
 impl Transport for NodeTransport {
+    /// Every second run of a node takes its peers for distant. Its followers then apply entries before it does.
+    fn round_trip(&self, _: NodeId) -> Duration {
+        if self.generation.is_multiple_of(2) { Duration::ZERO } else { Duration::from_millis(20) }
+    }
+
     fn call(
         &self,
         to: NodeId,
