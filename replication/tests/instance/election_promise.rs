@@ -160,7 +160,9 @@ async fn a_wal_receiver_that_reconnects_during_a_cut_is_refused() {
         })
     };
     standby.instance.cut_upstream_watched(&hook).await.unwrap();
-    assert_eq!(standby.instance.receiver_pid().await, None);
+    // The postmaster may still start a receiver that was requested before the reload. It has no certificate either.
+    assert!(leader.primary().await.senders.is_empty());
+    until("no receiver is left", async || standby.instance.receiver_pid().await.is_none().then_some(())).await;
 }
 
 #[tokio::test]
