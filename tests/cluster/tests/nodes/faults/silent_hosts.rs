@@ -1,8 +1,9 @@
 //! Tests the inquiry that replaces a silent host before the fixed wait has passed.
 
-use super::{LabSetup, Together, in_lab, leader_and_raft, let_it_last};
+use super::{LabSetup, Together, in_lab, leader_and_raft, let_it_last, raft_leader};
 use crate::support::Bed;
 use anyhow::{Context, ensure};
+use pgstead_cluster_tests::between;
 use rustix::process::Signal;
 use std::time::Duration;
 
@@ -36,11 +37,26 @@ fn no_inquiry_condemns_a_frozen_daemon_or_a_host_that_has_just_stalled() -> anyh
     })
 }
 
+/// The standby on the controller's node hears nothing of the leader either.
+#[test]
+fn a_controller_that_is_cut_off_condemns_no_other_host() -> anyhow::Result<()> {
+    in_lab(LabSetup::default(), async |bed| {
+        leader_and_raft(bed, Together::No).await?;
+        let_it_last(QUIET).await;
+        let controller = raft_leader(bed).await?;
+        let cut = between(&[controller], &bed.others(controller));
+        bed.lab()?.cut(&cut)?;
+        let_it_last(Duration::from_millis(1200)).await;
+        bed.lab()?.heal()?;
+        ensure!(verdicts(bed)? == 0, "the controller took its own broken line for a silent host");
+        Ok(())
+    })
+}
+
 mod long {
     use super::super::{Clients, all_know, another_leads};
     use super::*;
     use crate::support::LATER;
-    use pgstead_cluster_tests::between;
     use pgstead_types::Tick;
 
     /// The fixed wait lasts 1.6 s from a report, which may be 0.5 s old. A quicker failover cannot have waited for it.
