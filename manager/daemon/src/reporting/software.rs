@@ -135,15 +135,15 @@ fn led_from(record: &Record, node: NodeId) -> impl Iterator<Item = (&ClusterReco
     })
 }
 
-/// The share and library directories for each real path of `pg_config`. Asking for them starts it twice.
+/// The share and library directories for the real path of each directory of programs. Asking for them starts two processes.
 type Directories = BTreeMap<PathBuf, (PathBuf, PathBuf)>;
 
 fn list_installed(postgres: &BTreeMap<u16, PathBuf>, directories: &mut Directories) -> SoftwareSeen {
     let installations = postgres.iter().map(|(major, bin)| {
         let read = |(share, library): (PathBuf, PathBuf)| installation::read(Files::OfHost, &share, &library);
-        let found = bin.join("pg_config").canonicalize().ok().and_then(|program| {
-            let found = directories.get(&program).cloned().or_else(|| command::postgres_directories(bin))?;
-            directories.insert(program, found.clone());
+        let found = bin.canonicalize().ok().and_then(|real| {
+            let found = directories.get(&real).cloned().or_else(|| command::postgres_directories(bin))?;
+            directories.insert(real, found.clone());
             Some(read(found))
         });
         (*major, found.unwrap_or_default())
