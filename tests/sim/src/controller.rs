@@ -303,6 +303,17 @@ impl World {
     pub fn controller(&self) -> Option<usize> {
         (0..self.machines.len()).find(|n| self.controller_on(*n).is_some())
     }
+
+    /// Runs until the controller has applied the newest entry. A far follower applies it first.
+    pub(crate) fn await_controller(&mut self) -> Result<(), String> {
+        let revision = self.record.revision;
+        let has_it = |world: &World| world.controller().is_none_or(|n| world.raft.record(n).revision >= revision);
+        match self.run_until(self.now + Duration::from_secs(1), has_it)? {
+            true => Ok(()),
+            false => Err("the controller has not applied the newest entry after 1 s".into()),
+        }
+    }
+
     /// Whether another decision on the current state would change nothing. `None` without a controller.
     pub fn plan_is_empty(&self) -> Option<bool> {
         let n = self.controller()?;

@@ -453,6 +453,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             if !world.run_until(end, changing)? {
                 return Err("the set was not changed in 60 s".into());
             }
+            world.await_controller()?;
             run(world, &rest.join(" "))
         }
         ["once", "the", "leader", "is", name, rest @ ..] => {

@@ -86,7 +86,8 @@ pub fn unsettled(world: &World) -> Option<String> {
 
 /// Checks the healed cluster: every member has all acknowledged rows and no WAL that the leader lacks, and the controller has nothing to
 /// do.
-pub fn final_state(world: &World) -> Result<(), String> {
+pub fn final_state(world: &mut World) -> Result<(), String> {
+    world.await_controller()?;
     if let Some(why) = unsettled(world) {
         return Err(format!("it did not heal: {why}; findings: {:?}", world.findings));
     }
