@@ -162,7 +162,8 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
 
     /// Returns once a quorum has confirmed, after the call began, that this node still leads, and `record()` holds
-    /// everything that was recorded before. ReadIndex: no clock is believed.
+    /// everything that this node had applied or knew as committed. A far follower may already have applied later entries.
+    /// ReadIndex: no clock is believed.
     pub async fn confirm_leadership(&self, limit: Duration) -> Result<(), ProposeError> {
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(limit);
         match R::timeout(limit, self.running().raft.ensure_linearizable(option)).await {
