@@ -84,7 +84,7 @@ pub enum Against {
     OtherRegion {
         region: String,
     },
-    /// The node lacks this major version of Postgres. With `None`, it has no Postgres at all.
+    /// The node lacks this major version of Postgres. With `None`, it has no supported version.
     NoPostgres {
         major: Option<u16>,
     },
@@ -157,7 +157,7 @@ impl fmt::Display for Against {
                 write!(f, "it is in region {region}, which is not one of the cluster's regions")
             }
             Self::NoPostgres { major: Some(major) } => write!(f, "it has no Postgres {major}"),
-            Self::NoPostgres { major: None } => f.write_str("it has no Postgres"),
+            Self::NoPostgres { major: None } => f.write_str("it has no supported version of Postgres"),
             Self::NoRuntime { why } => write!(f, "it lacks the cluster's runtime: {why}"),
             Self::HasMember => f.write_str("it has a member of it already"),
             Self::HasVolume => f.write_str("it still holds the volume of a departed member"),

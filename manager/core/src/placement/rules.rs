@@ -6,7 +6,7 @@ use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged, Judgement};
 use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::software::{self, SoftwareUsed};
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, POSTGRES_MAJORS};
 use pgstead_types::storage::{PoolSeen, PoolState};
 use pgstead_types::survival::Place;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +38,9 @@ pub enum PlacementError {
     #[error("node {node} can accept no member of this cluster: {why}")]
     Unfit { node: String, why: String },
     #[error(
-        "Postgres is not installed on any reachable node that accepts members; install it on each node and restart \
-         the daemon there, or uncordon nodes"
+        "Postgres {} or later is not installed on any reachable node that accepts members; install it on each node and \
+         restart the daemon there, or uncordon nodes",
+        POSTGRES_MAJORS.start()
     )]
     NoPostgres,
 }
@@ -232,11 +233,11 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// The major versions of Postgres that are installed on the nodes which pass all other placement rules.
+/// The supported major versions of Postgres that are installed on the nodes which pass all other placement rules.
 pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTreeSet<u16> {
     let rules = Rules::new(record, facts, spec, PlacementRequest::New, None);
     let here = record.nodes.values().filter(|node| rules.against(node).is_none());
-    here.flat_map(|node| node.postgres_majors.iter().copied()).collect()
+    here.flat_map(|node| node.postgres_majors.iter().copied()).filter(|major| POSTGRES_MAJORS.contains(major)).collect()
 }
 
 /// Enforces `members_in`, `zones_min` and `survive`. A node in an occupied zone is allowed only if the members still to be placed can

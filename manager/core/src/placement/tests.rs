@@ -456,6 +456,18 @@ fn the_version_of_postgres_is_the_one_that_most_have() {
 }
 
 #[test]
+fn an_unsupported_version_of_postgres_is_never_chosen() {
+    let mut all = nodes(&["a", "b", "c"]);
+    for n in 1..=3 {
+        all.node(n).postgres_majors = vec![14];
+    }
+    let refused = all.place(&spec(3)).refused.unwrap().to_string();
+    assert!(refused.starts_with("Postgres 15 or later is not installed"), "{refused}");
+    all.node(3).postgres_majors = vec![14, 15];
+    assert_eq!(all.place(&spec(3)).judgement.major, Some(15), "although more nodes have 14");
+}
+
+#[test]
 fn a_correctly_placed_member_ranks_best_on_its_own_node() {
     let mut all = nodes(&["a", "b", "c", "c"]);
     let app = all.cluster(named("app", 3), &[1, 2, 3]);

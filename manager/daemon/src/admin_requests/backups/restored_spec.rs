@@ -132,6 +132,15 @@ pub fn warn_of_absent_settings(source: &ClusterSpec, asked: &RestoreBody) -> Vec
         .collect()
 }
 
+/// Advice for a restore that found too few nodes, while the spec's regions exclude others. After a disaster, those may be the only ones.
+pub fn how_to_leave_regions(spec: &ClusterSpec) -> String {
+    let regions = Vec::from_iter(spec.regions_for_copies()).join(", ");
+    let counts = if spec.members_in.is_empty() { "" } else { " and `members_in = {}`" };
+    format!(
+        "The restored cluster must stay in {regions}. To restore elsewhere, pass a --file with `regions = []`{counts}"
+    )
+}
+
 /// Lists the source's settings that the restore drops unasked. It compares JSON, so keys that specs get later are covered too.
 fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec<String> {
     let [had, has, changed] = [serde_json::to_value(source), serde_json::to_value(new), serde_json::to_value(change)]
@@ -139,7 +148,17 @@ fn left_out(source: &ClusterSpec, new: &ClusterSpec, change: &SpecChange) -> Vec
     let is_left_out = |(key, value): &(&String, &Value)| {
         !["name", "settings"].contains(&key.as_str()) && has[*key] != **value && changed.get(*key).is_none()
     };
-    let keys = had.as_object().into_iter().flatten().filter(is_left_out).map(|(key, value)| format!("{key} = {value}"));
+    // These tables are stored with their defaults, so only the keys that differ are named.
+    let in_words = |(key, value): (&String, &Value)| -> Vec<String> {
+        let (before, after) = match key.as_str() {
+            "gateway" => (source.gateway.in_words(), new.gateway.in_words()),
+            "autoscale" => (source.autoscale.in_words(), new.autoscale.in_words()),
+            _ => return vec![format!("{key} = {value}")],
+        };
+        let dropped = before.into_iter().filter(|(name, text)| after.get(name) != Some(text));
+        dropped.map(|(name, text)| format!("{key}.{name} = {text}")).collect()
+    };
+    let keys = had.as_object().into_iter().flatten().filter(is_left_out).flat_map(in_words);
     let is_dropped = source.archive_command().is_some() && new.archive_command().is_none();
     let command = is_dropped.then(|| format!("settings.{COMMAND}"));
     keys.chain(source.setting(WORKERS).map(|count| format!("settings.{WORKERS} = {count}"))).chain(command).collect()
@@ -241,5 +260,23 @@ mod tests {
         assert!(spec.settings.is_empty() && spec.repositories.contains("near"), "{spec:?}");
         let workers = format!("settings.{WORKERS} = 4");
         assert_eq!(left_out, ["members = 3", &workers, "snapshots = \"every 6h keep 7d\""]);
+    }
+
+    #[test]
+    fn only_the_dropped_keys_of_the_gateways_table_are_named() {
+        let mut source = ClusterSpec { members: 1, ..ClusterSpec::named("app") };
+        (source.gateway.edges, source.gateway.pool_size) = (true, 7);
+        let (_, left_out) = for_restore(&Record::default(), None, &source, &RestoreBody::default()).unwrap();
+        assert_eq!(left_out, ["gateway.edges = true"]);
+    }
+
+    #[test]
+    fn the_advice_names_the_regions_and_each_key_that_keeps_a_copy_there() {
+        let members_in = [("eu".to_string(), 2), ("ch".to_string(), 1)].into();
+        let source = ClusterSpec { members_in, ..ClusterSpec::named("app") };
+        let (restored, _) = for_restore(&Record::default(), None, &source, &RestoreBody::default()).unwrap();
+        let advice = how_to_leave_regions(&restored);
+        assert!(advice.contains("stay in ch, eu.") && advice.ends_with("`regions = []`"), "{advice}");
+        assert!(how_to_leave_regions(&source).ends_with("and `members_in = {}`"));
     }
 }

@@ -109,10 +109,14 @@ impl NodeBackend {
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, placement).refused.is_none()).await;
+        let takes_changes = matches!(asked.purpose, RestorePurpose::NewCluster | RestorePurpose::Standby);
         let mut new = self.new_cluster(spec.clone(), placement).map_err(|why| {
             match self.with_lacking_software(why, &spec, placement) {
                 Rejected::Conflict { why } if recovers.is_some() => {
                     refused(format!("a table recovery needs a node whose pool can take a temporary copy: {why}"))
+                }
+                Rejected::Conflict { why } if takes_changes && self.is_held_by_regions(&spec, placement) => {
+                    refused(format!("{why}. {}", restored_spec::how_to_leave_regions(&spec)))
                 }
                 other => other,
             }
@@ -223,6 +227,13 @@ impl NodeBackend {
             Some(others) => refused(format!("{why}. {others}")),
             None => refused(why),
         }
+    }
+
+    /// Whether too few nodes can take the cluster, and its regions exclude some.
+    fn is_held_by_regions(&self, spec: &ClusterSpec, placement: PlacementRequest<'_>) -> bool {
+        let placed = place(&self.consensus.record(), &self.facts().unwrap_or_default(), spec, placement);
+        placed.refused.is_some()
+            && placed.judgement.nodes.iter().any(|node| matches!(node.against, Some(Against::OtherRegion { .. })))
     }
 
     /// Rewrites a restore's refusal if nodes lack software that the restore needs. `placement explain` cannot show that cause, because it
