@@ -88,3 +88,15 @@ pub(crate) fn survive_advice(cluster: &ClusterRecord) -> String {
         false => format!(". If only one {survive} is left, run `pgstead cluster update {name} --survive host`"),
     }
 }
+
+/// The advice for a new leader that waits for its sync set. Every new leader waits briefly, so there is none while enough hosts are left.
+pub(crate) fn advice_if_set_is_lost(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> String {
+    let is_lost = |member: &MemberRecord| {
+        matches!(observed.presence(member.node, policy), Presence::Gone | Presence::Silent { .. })
+    };
+    let is_short = cluster.config().is_some_and(|config| {
+        let standbys = config.sync_set.members.iter().filter_map(|standby| cluster.members.get(&standby.member));
+        standbys.filter(|standby| !is_lost(standby)).count() < usize::from(config.sync_set.needed)
+    });
+    if is_short { survive_advice(cluster) } else { String::new() }
+}

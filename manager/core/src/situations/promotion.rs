@@ -208,7 +208,7 @@ pub(crate) fn await_confirmation(
         return degrades;
     }
     let plan = replace_sync_set(cluster, observed, policy, memory, leader, config);
-    let plan = plan.unwrap_or_else(|| awaiting_confirmation(cluster, config, flushed, leader));
+    let plan = plan.unwrap_or_else(|| awaiting_confirmation(cluster, observed, policy, config, flushed, leader));
     let plan = plan.or_else(|| super::extras::Standbys { cluster, observed, policy, primary, leader }.fill_in());
     match cut.wake_at.into_iter().chain(degrades.wake_at).min() {
         Some(at) if plan.change.is_none() => plan.until(at),
@@ -253,12 +253,19 @@ fn degrade(
     Plan::change(ClusterChange::SetSyncSet { epoch: cluster.epoch, set })
 }
 
-fn awaiting_confirmation(cluster: &ClusterRecord, config: &EpochConfig, flushed: usize, leader: MemberId) -> Plan {
+fn awaiting_confirmation(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    config: &EpochConfig,
+    flushed: usize,
+    leader: MemberId,
+) -> Plan {
     let text = format!(
         "epoch {} has {flushed} of {} acknowledgements that it needs before clients are let in{}",
         cluster.epoch,
         config.sync_set.needed,
-        zone_survival::survive_advice(cluster)
+        zone_survival::advice_if_set_is_lost(cluster, observed, policy)
     );
     Plan::wait(Finding::info(FindingCode::AwaitingConfirmation, text).on_cluster(cluster.id).on_member(leader))
 }

@@ -1,5 +1,6 @@
 //! Tests of the controller's decisions for a cluster that must survive the loss of a zone.
 
+use crate::assessments::zone_survival::advice_if_set_is_lost;
 use crate::observed::testing::{END, World, at, lag, node, set, world};
 use pgstead_types::record::{ClusterChange, EpochReason};
 use pgstead_types::spec::Durability;
@@ -62,4 +63,14 @@ fn a_new_leader_does_not_wait_for_standbys_that_were_lost_with_the_old_one() {
     assert!(!degrades_at_once(&["a", "b"], &["a", "b"], Durability::Strict));
     assert!(!degrades_at_once(&["a", "b"], &["a"], Durability::Available), "b may still connect");
     assert!(!degrades_at_once(&["a", "b", "e"], &["a", "b", "e"], Durability::Available), "e is in another zone");
+}
+
+#[test]
+fn less_safety_is_advised_only_if_too_few_hosts_of_the_sync_set_are_left() {
+    let advice = |gone: &[&str]| {
+        let world = gone.iter().fold(five(), |world, name| world.gone(name));
+        advice_if_set_is_lost(&world.record, &world.observed, &world.policy)
+    };
+    assert_eq!((advice(&[]), advice(&["c", "d"])), (String::new(), String::new()));
+    assert!(advice(&["c", "d", "e"]).ends_with("--survive host`"));
 }
