@@ -173,6 +173,13 @@ impl InstanceError {
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Sql { error, .. } if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS))
     }
+    /// True if the server does not listen, or takes no connections yet. Both are so while Postgres starts.
+    pub fn may_be_starting(&self) -> bool {
+        let Self::Sql { error, .. } = self else { return false };
+        let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<io::Error>());
+        error.code() == Some(&SqlState::CANNOT_CONNECT_NOW)
+            || cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
+    }
     /// True if the login failed because the role is missing, may not log in, or has lost the superuser right that pgstead's session options
     /// need.
     pub(crate) fn refuses_role(&self) -> bool {
@@ -196,5 +203,41 @@ impl InstanceError {
     /// For `map_err`: wraps the error of an SQL statement with its purpose.
     pub(crate) fn sql(doing: &'static str) -> impl FnOnce(tokio_postgres::Error) -> Self {
         move |error| Self::Sql { doing, error }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    async fn error_of_login(port: u16) -> InstanceError {
+        let mut options = tokio_postgres::Config::new();
+        options.host("127.0.0.1").port(port).user("app");
+        let Err(error) = options.connect(tokio_postgres::NoTls).await else { panic!("a server has admitted it") };
+        InstanceError::sql("connect to the leader")(error)
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_and_a_starting_server_are_told_from_a_refused_login() {
+        // A bound socket keeps its port from other tests, and refuses connections until it listens.
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        assert!(error_of_login(closed.local_addr().unwrap().port()).await.may_be_starting());
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (code, is_starting) in [("57P03", true), ("28000", false)] {
+            let refuse = async {
+                let (mut client, _) = listener.accept().await.unwrap();
+                let mut startup = vec![0; usize::try_from(client.read_u32().await.unwrap()).unwrap() - 4];
+                client.read_exact(&mut startup).await.unwrap();
+                let fields = format!("SFATAL\0C{code}\0Mno\0\0");
+                let length = u32::try_from(fields.len() + 4).unwrap().to_be_bytes();
+                client.write_all(&[b"E".as_slice(), length.as_slice(), fields.as_bytes()].concat()).await.unwrap();
+            };
+            let (error, ()) = tokio::join!(error_of_login(listener.local_addr().unwrap().port()), refuse);
+            assert_eq!(error.may_be_starting(), is_starting, "{error:?}");
+        }
     }
 }

@@ -4,8 +4,13 @@ use super::execute::{ExecuteError, Executor};
 use crate::member_state::durable_notes::{Keeping, NotedSnapshot};
 use pgstead_replication::instance::{CloneProgress, Divergence, SafetyCopy, UpstreamSource};
 use pgstead_types::report::Upstream;
-use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId};
+use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Tick};
+use std::time::Duration;
 use uuid::Uuid;
+
+/// How long a copy waits for the head's Postgres to start, before the step shows an error.
+const HEAD_START_TIME_MAX: Duration = Duration::from_secs(30);
+const HEAD_ASKED_EVERY: Duration = Duration::from_millis(250);
 
 impl Executor<'_> {
     /// An unfinished copy is kept for the next attempt, unless the pool needs its space.
@@ -30,6 +35,7 @@ impl Executor<'_> {
             return Ok(());
         }
         let source = self.source(Upstream::of(leader, epoch))?;
+        self.await_head(&source).await;
         self.await_source(&source).await?;
         self.set_old_data_aside().await?;
         let progress = |percent: u8| self.reports.progress(self.member, percent);
@@ -37,6 +43,17 @@ impl Executor<'_> {
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
         // This does nothing if the standby has just been restored completely from a repository.
         self.copy_from_nearest(&source, &progress).await
+    }
+
+    /// The record says when a leader runs, but not when a head does. The first copies from a new head begin while it still starts.
+    async fn await_head(&self, source: &UpstreamSource) {
+        let begun = Tick::now();
+        while self.cluster.leadership.head().is_some()
+            && Tick::now().since(begun) < HEAD_START_TIME_MAX
+            && self.instance.check_admission(source).await.is_err_and(|error| error.may_be_starting())
+        {
+            tokio::time::sleep(HEAD_ASKED_EVERY).await;
+        }
     }
 
     /// Old data is touched only once its replacement can begin. A broken line is no fault of the data.
