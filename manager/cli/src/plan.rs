@@ -150,6 +150,11 @@ impl Plan {
     }
 }
 
+/// Whether `--restart` restarts the members for these changes. It does not for `logical_replication` alone, although that needs a restart.
+pub fn obeys_restart(differences: &[DifferenceView]) -> bool {
+    differences.iter().any(|one| one.needs_restart && one.name != "logical_replication")
+}
+
 pub fn difference(one: &DifferenceView, action: PlanAction) -> String {
     // A role or a database has no default.
     let is_object = one.name.starts_with("roles.") || one.name.starts_with("databases.");

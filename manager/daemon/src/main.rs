@@ -268,7 +268,9 @@ fn run_command() -> ExitCode {
         Top::Node(NodeCommand::Operator(command)) => return pgstead_cli::run_node(&command, &cli.global),
         Top::Access(AccessCommand::Operator(command)) => return pgstead_cli::run_access(&command, &cli.global),
         Top::Access(AccessCommand::Login(args)) => return pgstead_cli::run_login(&args, &cli.global),
-        Top::Access(AccessCommand::Recover(args)) => recover_access::run(&args, cli.global.output),
+        Top::Access(AccessCommand::Recover(args)) => {
+            recover_access::run(&args, cli.global.output, || cli.global.profile.clone().or_else(profile_of_host))
+        }
         Top::Backup(BackupCommand::Operator(command)) => return pgstead_cli::run_backup(&command, &cli.global),
         Top::Backup(BackupCommand::Fetch(args)) => match backup::fetch_to_directory::run(&args, cli.global.output) {
             Err(error) if cli.global.output == pgstead_cli::Output::Json => {

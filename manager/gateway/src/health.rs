@@ -153,7 +153,13 @@ impl Checks {
         }
         if let Some(cluster) = cluster.filter(|cluster| !cluster.needs_detour(access)) {
             let standbys = cluster.staying_standbys().filter(|_| access == Access::ReadOnly);
-            return self.ask_any(cluster, cluster.route.leader.iter().chain(standbys).collect()).await;
+            let verdict = self.ask_any(cluster, cluster.route.leader.iter().chain(standbys).collect()).await;
+            return match (verdict.is_ok(), access == Access::ReadWrite) {
+                (true, true) => Ok("this gateway serves writes"),
+                (true, false) => Ok("this gateway serves reads"),
+                (false, true) => Err("this gateway reaches no leader"),
+                (false, false) => Err("this gateway reaches no member that serves reads"),
+            };
         }
         // This gateway passes the clients to another one, and cannot ask a member itself.
         let serves = |node| {

@@ -11,7 +11,7 @@ use pgstead_types::{ClusterId, Secret};
 use std::sync::{Arc, LazyLock};
 
 const HOW_TO_NAME: &str = "Name the cluster by its host name, with TLS, or by options='-c pgstead.cluster=NAME'. The cluster \
-                           must consent: pgstead cluster update NAME --gateway shared_port=true. An edge also needs edges=true.";
+                           must allow it: pgstead cluster update NAME --gateway shared_port=true. An edge also needs edges=true.";
 
 /// The certificate for clients whose server name chooses no cluster. No CA has signed it, so a client that verifies refuses it.
 pub static NAMELESS: LazyLock<Option<Arc<ServerTls>>> = LazyLock::new(|| {

@@ -24,7 +24,7 @@ fn of_spec(spec: &ClusterSpec, gateways: u64) -> Vec<String> {
     });
     let past_firewalls = |key: &str| {
         format!(
-            "with {key}, clients get past a firewall that guards only this cluster's ports; use `pgstead cluster clients` instead"
+            "with {key}, clients get past a firewall that guards only this cluster's ports; limit them with `allow` in the spec's [clients]"
         )
     };
     let consents = [(spec.gateway.shared_port, "shared_port"), (spec.gateway.edges, "edges")];
@@ -66,5 +66,12 @@ mod tests {
         spec.settings.insert("max_connections".into(), "200".into());
         assert_eq!(of_pools(&spec, 4), None);
         assert!(of_spec(&ClusterSpec::named("app"), 100).is_empty());
+    }
+
+    #[test]
+    fn the_warning_about_firewalls_names_the_key_that_limits_clients() {
+        let mut spec = ClusterSpec::named("app");
+        spec.gateway.edges = true;
+        assert!(of_spec(&spec, 3).concat().ends_with("`allow` in the spec's [clients]"));
     }
 }

@@ -125,7 +125,12 @@ pub(super) async fn effects(
 ) -> Result<UpdateCheckView, Problem> {
     let (ended_sessions, mut warnings) = client_warnings::of_change(app, held.id, &held.spec, spec).await?;
     warnings.extend(self::warnings(&app.record(), Some(held), spec));
-    Ok(UpdateCheckView { differences: differences(&held.spec, spec, at_start), ended_sessions, warnings })
+    let mut differences = differences(&held.spec, spec, at_start);
+    // It raises `wal_level`, which is no setting of the spec.
+    for one in differences.iter_mut().filter(|one| one.name == "logical_replication") {
+        one.needs_restart = spec.logical_replication;
+    }
+    Ok(UpdateCheckView { differences, ended_sessions, warnings })
 }
 
 /// Secrets are hidden, because pipelines log the differences. `at_start` is the backend's answer to a check of the change.

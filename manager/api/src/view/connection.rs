@@ -15,7 +15,8 @@ use std::fmt;
 const HOSTS_MAX: usize = 8;
 
 /// The timeout in connection strings for gateways. Without it, a client waits two minutes for a powered-off host before it tries the next.
-/// A shorter one would cut short the wait for a new leader. Some drivers pass this parameter on to the server; gateways remove it, but a
+/// It is one value for any number of hosts, and programs have had it since earlier releases. The command line writes its own strings, with
+/// less for each of several hosts and more for a single one. Some drivers pass this parameter on to the server; gateways remove it, but a
 /// direct connection to a member would not.
 const THROUGH_GATEWAYS: &str = "&connect_timeout=10";
 
@@ -82,8 +83,8 @@ pub struct ConsumerView {
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Endpoints {
-    /// Includes the password. It sets no connection timeout, because some drivers pass that option on to the server.
-    /// Add `connect_timeout=5` for libpq.
+    /// Includes the password. Through the gateways, it has `connect_timeout=10` for each host. The direct one has no timeout, because
+    /// some drivers pass that option on to the server: add it for libpq.
     pub url: String,
     pub hosts: Vec<String>,
     /// The same on every host.

@@ -148,7 +148,21 @@ impl<'a> Forecaster<'a> {
 
     /// Whether the area has the leader of a paused cluster, which no other member would replace.
     pub(super) fn waits_for_pause(&self, area: &Area) -> bool {
-        self.is_paused && self.spread.hosts.iter().any(|host| host.part == Part::Leader && area.has_host(host))
+        self.is_paused && self.takes_leader(area)
+    }
+
+    fn takes_leader(&self, area: &Area) -> bool {
+        self.spread.hosts.iter().any(|host| host.part == Part::Leader && area.has_host(host))
+    }
+
+    fn in_words(&self, effect: LossEffect, area: &Area) -> String {
+        match effect {
+            LossEffect::NoElection if self.waits_for_pause(area) => "no failover: the cluster is paused".to_string(),
+            LossEffect::FewerCopies if self.takes_leader(area) => {
+                "automatic failover, then fewer copies; no commit is lost".to_string()
+            }
+            _ => effect.to_string(),
+        }
     }
 
     /// Whether the area may hold every copy of an acknowledged commit, or every member that is still reachable.
@@ -178,13 +192,44 @@ pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[Memb
     let areas: BTreeSet<Area> = involved(world, members).iter().flat_map(|node| Area::around(node)).collect();
     let view = |area: Area| {
         let effect = forecaster.effect(&area);
-        let text = match effect {
-            LossEffect::NoElection if forecaster.waits_for_pause(&area) => {
-                "no failover: the cluster is paused".to_string()
-            }
-            _ => effect.to_string(),
-        };
+        let text = forecaster.in_words(effect, &area);
         LossView { region: area.region, zone: area.zone, node: area.node, effect, text }
     };
     areas.into_iter().map(view).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::survival::{Place, Survive};
+
+    #[test]
+    fn fewer_copies_follow_a_failover_only_if_the_leader_is_lost() {
+        let host = |region: &str, part| Host {
+            name: region.to_string(),
+            place: Place { region: region.into(), zone: "a".into() },
+            votes: true,
+            part,
+            reachable: true,
+            serves: true,
+        };
+        let spread = Spread {
+            hosts: vec![host("north", Part::Leader), host("south", Part::Counts), host("third", Part::NoMember)],
+            needed: 1,
+            survive: Survive::Region,
+            asynchronous: false,
+            may_degrade: true,
+            home: None,
+            never_lead: BTreeSet::new(),
+            never_acknowledge: BTreeSet::new(),
+        };
+        let record = Record::default();
+        let forecaster =
+            Forecaster { record: &record, members: &[], spread, promises_needed: Some(1), is_paused: false };
+        for (region, begins) in [("north", "automatic failover, then fewer"), ("south", "writes go on after a pause")] {
+            let area = Area { region: region.into(), zone: None, node: None };
+            let text = forecaster.in_words(forecaster.spread.effect(|host| area.has_host(host)), &area);
+            assert!(text.starts_with(begins), "{region}: {text}");
+        }
+    }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct SharedPortView {
     /// `null` while the port is closed.
     pub port: Option<u16>,
-    /// The clusters that consent to the shared port, by name.
+    /// The clusters that allow the shared port, by name.
     pub clusters: Vec<SharedClusterView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -52,7 +52,7 @@ impl SharedPortView {
         }
         if clusters.is_empty() {
             warnings.push(
-                "no cluster consents to the shared port yet; run `pgstead cluster update NAME --gateway shared_port=true`"
+                "no cluster allows the shared port yet; run `pgstead cluster update NAME --gateway shared_port=true`"
                     .to_string(),
             );
         }

@@ -96,7 +96,7 @@ async fn make_plan(file: &DeploymentFile, args: &ApplyArgs, client: &Client) -> 
 }
 
 fn needs_restart(plan: &PlanView) -> bool {
-    plan.differences.iter().any(|one| one.needs_restart)
+    crate::plan::obeys_restart(&plan.differences)
 }
 
 /// The record would refuse these restarts, but only after the earlier clusters have been changed.
@@ -182,13 +182,15 @@ async fn put(
         Updated::Changed(accepted) => Some(accepted.operation),
         Updated::Unchanged(unchanged) => unchanged.operation,
     };
-    let done = match (plan.action, needs_restart(plan), restart) {
+    let waits = plan.differences.iter().any(|one| one.needs_restart);
+    let done = match (plan.action, waits, restart.filter(|_| needs_restart(plan))) {
         (PlanAction::Create, ..) => format!("cluster {name} is created"),
         (_, true, Some(RestartWhen::InWindow)) => {
             return screen.note(&format!("cluster {name} is changed, and restarts in its maintenance window"));
         }
         (_, true, None) => {
-            let is_setting = |one: &DifferenceView| !one.needs_restart || one.name.starts_with("settings.");
+            let is_setting =
+                |one: &DifferenceView| !one.needs_restart || !["runtime", "image"].contains(&one.name.as_str());
             let waiting = if plan.differences.iter().all(is_setting) {
                 "some settings wait"
             } else {

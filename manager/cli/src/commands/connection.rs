@@ -64,7 +64,7 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
         Some(text) => screen.show(&json!({ "text": text, "ca_file": ca }), |_, _| text.clone()),
         None => {
             let told = with_ca(&view, &ca);
-            // Programs that read the API's answer hand its strings to drivers of all kinds, some of which refuse a time limit in it.
+            // Programs get the API's own strings, unless these must name another CA file.
             let answer = if args.save.is_some() || args.ca_file.is_some() { &told } else { &view };
             screen.show(answer, |_, _| match args.save {
                 Some(_) => render::connection_strings(&told),

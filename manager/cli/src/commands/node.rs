@@ -80,8 +80,8 @@ async fn try_as_edge<T>(
 async fn show_drain(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let check = client.check_drain(name).await?;
     screen.show(&check, |check, _| {
-        let mut lines =
-            vec![format!("a drain of {} would delete {} snapshots, and do this:", check.node.name, check.snapshots)];
+        let snapshots = pgstead_types::text::counted(check.snapshots, "snapshot", "snapshots");
+        let mut lines = vec![format!("a drain of {} would delete {snapshots}, and do this:", check.node.name)];
         lines.extend(check.members.iter().map(|one| {
             let first = if one.leads { "hands over, and " } else { "" };
             let then = match (&one.blocked, &one.to) {

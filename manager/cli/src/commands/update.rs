@@ -5,7 +5,7 @@ use super::snapshot_loss::Leaving;
 use crate::args::{RestartAsked, UpdateArgs};
 use crate::exit::Failure;
 use crate::plain::one_line;
-use crate::plan::difference;
+use crate::plan::{difference, obeys_restart};
 use crate::screen::Screen;
 use crate::{spec, spec_file};
 use pgstead_api::client::{Client, ClientError, Updated};
@@ -173,7 +173,8 @@ fn effects(check: &UpdateCheckView, width: u16) -> String {
 fn summary(cluster: &str, all: &[DifferenceView], restart: Option<RestartAsked>) -> String {
     let asked = all.iter().filter(|one| !one.after_is_derived);
     let values = Vec::from_iter(asked.map(|one| one_line(&difference(one, PlanAction::Create))));
-    let waits = all.iter().filter(|one| one.needs_restart && restart.is_none());
+    let is_restarted = restart.is_some() && obeys_restart(all);
+    let waits = all.iter().filter(|one| one.needs_restart && !is_restarted);
     let waits = Vec::from_iter(waits.map(|one| one.name.strip_prefix("settings.").unwrap_or(&one.name)));
     let mut text = format!("{cluster} is updated");
     if !values.is_empty() {

@@ -3,6 +3,7 @@
 use super::layout::{age, or_dash, pairs, size, table};
 use crate::plain::one_line;
 use pgstead_api::links::{LinkView, LogicalImportView, VerificationView};
+use pgstead_types::text::counted;
 
 pub fn list(all: &[LinkView], width: u16) -> String {
     if all.is_empty() {
@@ -55,7 +56,8 @@ pub fn progress(link: &LinkView) -> String {
         (_, _, Some(why)) => format!("stopped: {why}"),
         ("copying", Some((ready, all)), _) => {
             format!(
-                "{ready} of {all} tables, {} of {}{}",
+                "{ready} of {}, {} of {}{}",
+                counted(all, "table", "tables"),
                 size(seen.copied_bytes),
                 size(seen.size_bytes),
                 left(seen.left_ms)
@@ -77,7 +79,7 @@ pub fn import_plan(plan: &LogicalImportView, width: u16) -> String {
     let mut rows = vec![
         ("source", format!("{}, Postgres {}", plan.source, plan.source_postgres)),
         ("cluster", format!("Postgres {}, with {}", plan.postgres, plan.databases.join(", "))),
-        ("data", format!("{} tables, {}", plan.tables, size(Some(plan.size_bytes)))),
+        ("data", format!("{}, {}", counted(plan.tables, "table", "tables"), size(Some(plan.size_bytes)))),
     ];
     rows.extend(plan.notes.iter().map(|note| ("note", note.clone())));
     rows.extend(plan.obstacles.iter().map(|obstacle| ("obstacle", obstacle.clone())));
@@ -86,7 +88,11 @@ pub fn import_plan(plan: &LogicalImportView, width: u16) -> String {
 }
 
 pub fn verification(view: &VerificationView, width: u16) -> String {
-    let counts = format!("{} of {} tables, {} rows", view.tables_compared, view.tables, view.rows);
+    if !view.ended && view.tables == 0 {
+        return "listing the tables".to_string();
+    }
+    let (tables, rows) = (counted(view.tables, "table", "tables"), counted(view.rows, "row", "rows"));
+    let counts = format!("{} of {tables}, {rows}", view.tables_compared);
     if view.ended && !view.differing.is_empty() {
         let rows = view.differing.iter().map(|one| {
             vec![one.database.clone(), one.table.clone(), one.source_rows.to_string(), one.rows.to_string()]
@@ -98,4 +104,31 @@ pub fn verification(view: &VerificationView, width: u16) -> String {
     }
     let verdict = if view.ended && view.error.is_none() { ": all are equal" } else { "" };
     format!("compared {counts}{}{verdict}", left(view.left_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_verification_counts_only_once_it_knows_its_tables() {
+        let said = |ended: bool, count: u64| {
+            let view = VerificationView {
+                began_at: String::new(),
+                ended,
+                error: None,
+                tables: count,
+                tables_compared: count,
+                size_bytes: 0,
+                compared_bytes: 0,
+                rows: count,
+                left_ms: None,
+                differing: Vec::new(),
+            };
+            verification(&view, 100)
+        };
+        assert_eq!(said(false, 0), "listing the tables");
+        assert_eq!(said(true, 1), "compared 1 of 1 table, 1 row: all are equal");
+        assert_eq!(said(false, 2), "compared 2 of 2 tables, 2 rows");
+    }
 }

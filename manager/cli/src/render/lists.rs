@@ -56,7 +56,7 @@ fn is_among(finding: &FindingView, all: &[FindingView]) -> bool {
 }
 
 fn head(status: &Status) -> String {
-    let count = status.nodes.len();
+    let nodes = pgstead_types::text::counted(status.nodes.len(), "node", "nodes");
     let seen = status.nodes.iter().filter_map(|node| node.observed.as_ref()).count();
     let reachable =
         status.nodes.iter().filter(|node| node.observed.as_ref().is_some_and(|seen| seen.reachable)).count();
@@ -64,12 +64,12 @@ fn head(status: &Status) -> String {
         status.nodes.iter().flat_map(|node| &node.findings).any(|finding| finding.code == FindingCode::NoQuorum);
     match status.nodes.iter().find(|node| node.controller) {
         _ if no_quorum && seen > 0 => {
-            format!("{reachable} of {count} nodes reachable; NO QUORUM, so nothing is decided now")
+            format!("{reachable} of {nodes} reachable; NO QUORUM, so nothing is decided now")
         }
-        _ if no_quorum => format!("{count} nodes; NO QUORUM, so nothing is decided now"),
-        None => format!("{count} nodes; the Raft group has no leader, so nothing is decided now"),
-        Some(_) if seen == 0 => format!("{count} nodes; the controller did not answer, so nothing is observed"),
-        Some(node) => format!("{reachable} of {count} nodes reachable, controller on {}", node.name),
+        _ if no_quorum => format!("{nodes}; NO QUORUM, so nothing is decided now"),
+        None => format!("{nodes}; the Raft group has no leader, so nothing is decided now"),
+        Some(_) if seen == 0 => format!("{nodes}; the controller did not answer, so nothing is observed"),
+        Some(node) => format!("{reachable} of {nodes} reachable, controller on {}", node.name),
     }
 }
 

@@ -22,7 +22,7 @@ pub fn placement(view: &PlacementView, top: usize, width: u16) -> String {
 fn facts(view: &PlacementView) -> Vec<(&'static str, String)> {
     let of = match &view.cluster {
         Some(cluster) => format!("one more member of {}", cluster.name),
-        None => format!("a new cluster of {} members", view.wanted),
+        None => format!("a new cluster of {}", pgstead_types::text::counted(view.wanted, "member", "members")),
     };
     let chosen: Vec<&str> = view.chosen.iter().map(|node| node.name.as_str()).collect();
     let outcome = match &view.refused {

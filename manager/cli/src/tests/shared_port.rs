@@ -6,7 +6,7 @@ use super::{Backend, deployment};
 async fn the_shared_port_says_what_its_clusters_still_need() {
     let all = deployment().await;
     let said = all.run("shared-port enable").await;
-    assert!(said.out.contains("the shared port is 5432") && said.err.contains("no cluster consents"), "{}", said.err);
+    assert!(said.out.contains("the shared port is 5432") && said.err.contains("no cluster allows"), "{}", said.err);
 
     all.run("cluster update app --gateway shared_port=true --no-wait").await.result.unwrap();
     let said = all.run("shared-port show").await;

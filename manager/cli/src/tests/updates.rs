@@ -151,3 +151,12 @@ async fn an_update_announces_the_check_of_settings_and_warns_of_useless_or_harmf
         assert!(said.err.contains(expected), "{options}: {}{:?}", said.err, said.result);
     }
 }
+
+#[tokio::test]
+async fn logical_replication_needs_a_restart_only_when_it_is_turned_on() {
+    let all = deployment().await;
+    let on = all.run("cluster update app --logical-replication --no-wait").await;
+    assert!(on.err.contains("logical_replication: default -> true (needs a restart)"), "{}", on.err);
+    let off = all.run("cluster update app --logical-replication=false --dry-run").await;
+    assert!(off.out.contains("logical_replication: true") && !off.out.contains("restart"), "{}", off.out);
+}

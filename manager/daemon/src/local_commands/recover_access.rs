@@ -14,8 +14,9 @@ use pgstead_api::client::Profile;
 use pgstead_api::servers::authority;
 use pgstead_cli::Output;
 use pgstead_types::access::tokens::{Presented, token_text};
+use pgstead_types::text::shell_word;
 use pgstead_types::{AccessTokenId, Tick};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -33,7 +34,12 @@ pub struct RecoverAccessArgs {
     save: Option<PathBuf>,
 }
 
-pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
+/// `profile_in_use` gives the profile that the next command would take. It is asked once the new one is saved.
+pub fn run(
+    args: &RecoverAccessArgs,
+    output: Output,
+    profile_in_use: impl FnOnce() -> Option<PathBuf>,
+) -> anyhow::Result<()> {
     let config = NodeConfig::load(&args.config)?;
     let layout = Layout::new(&config.data_dir);
     let identity: NodeIdentity = files::read_json(&layout.identity())
@@ -62,11 +68,17 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
         Output::Table => {
             println!("Token {name} has the role admin, and never expires. Its profile is {path}; keep it secret.");
             println!("Earlier tokens still work. Review them, and revoke those that are lost:");
-            println!("  export PGSTEAD_PROFILE={path}");
-            println!("  pgstead access list");
+            println!("{}", how_to_list_tokens(&file, profile_in_use().as_deref()));
         }
     }
     Ok(())
+}
+
+fn how_to_list_tokens(saved: &Path, in_use: Option<&Path>) -> String {
+    match in_use == Some(saved) {
+        true => "  pgstead access list".to_string(),
+        false => format!("  export PGSTEAD_PROFILE={}\n  pgstead access list", shell_word(&saved.to_string_lossy())),
+    }
 }
 
 /// Repeats the request until it succeeds or the time is over. The same hash records only one token.
@@ -90,5 +102,19 @@ async fn ask(peers: &Peers, daemon: &PeerAddress, token: &Presented) -> anyhow::
             bail!("{why}");
         }
         tokio::time::sleep(ASK_AGAIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variable_is_advised_only_for_a_profile_that_commands_would_not_find() {
+        let (host, other) = (Path::new("/var/lib/pgstead/secrets/admin.json"), Path::new("new one.json"));
+        assert_eq!(how_to_list_tokens(host, Some(host)), "  pgstead access list");
+        for in_use in [None, Some(host)] {
+            assert!(how_to_list_tokens(other, in_use).starts_with("  export PGSTEAD_PROFILE='new one.json'\n"));
+        }
     }
 }

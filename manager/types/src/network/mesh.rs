@@ -11,7 +11,7 @@ pub const NETWORK_DEFAULT: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 0);
 pub const MTU_DEFAULT: u16 = 1280;
 /// From the least that IPv4 hosts must accept, to a jumbo frame without WireGuard's headers.
 pub const MTU_RANGE: RangeInclusive<u16> = 576..=8920;
-/// Each node sends up to 40 probes a second to each other node.
+/// Each node sends up to 40 probes a second to each other node. Workers that share no cluster send each other none.
 pub const NODES_MAX: u8 = 32;
 /// The source port of TCP connections that test the way outside the mesh. Neither end routes them through the mesh.
 pub const OUTSIDE_CHECK_PORT: u16 = 7478;

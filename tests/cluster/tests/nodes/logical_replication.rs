@@ -270,7 +270,8 @@ async fn logical_replication_is_enabled_later_and_a_consumer_using_a_members_nam
         Ok(pids)
     };
     let before = postmasters(&bed).await?;
-    bed.pgstead(&["cluster", "update", "app", "--logical-replication"]).await?.output()?;
+    let said = bed.pgstead(&["cluster", "update", "app", "--logical-replication"]).await?;
+    ensure!(said.succeeded() && format!("{said:?}").contains("`pgstead cluster restart app`"), "{said:?}");
     let waits = bed.finding("app", "restart_needed").await?;
     ensure!(waits.contains("cluster restart app"), "{waits}");
     let view = bed.wait_healthy("app", LATER).await?;

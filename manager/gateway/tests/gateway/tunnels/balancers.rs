@@ -36,6 +36,8 @@ async fn a_health_check_follows_the_members_also_without_the_daemon() {
     .await;
     expect(&address, &[("/app/writes", "200"), ("/app/reads", "200"), ("/primary", "200"), ("/app/replica", "503")])
         .await;
+    let answer = exchange(&address, b"GET /app/writes HTTP/1.0\r\n\r\n").await;
+    assert!(answer.ends_with("this gateway serves writes\n"), "{answer}");
     expect(&address, &[("/shop/writes", "404"), ("/app/other", "404"), ("/replica?lag=1", "404")]).await;
     let mut edge = start_gateway(&pair, EDGE).await;
     expect(&at(EDGE, &address), &[("/app/writes", "200"), ("/app/primary", "503")]).await;
