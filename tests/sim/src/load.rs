@@ -22,7 +22,10 @@ pub struct Load {
 impl World {
     /// A new measurement of node `n`, if one is due.
     pub(crate) fn measure(&mut self, n: usize, record: &Record) -> Option<(Arc<NodeUsage>, StorageSeen)> {
-        record.clusters.values().find(|cluster| cluster.spec.rebalance || !cluster.spec.autoscale.is_off())?;
+        record
+            .clusters
+            .values()
+            .find(|cluster| cluster.spec.rebalance == Some(true) || !cluster.spec.autoscale.is_off())?;
         let now = self.own(n);
         let daemon = self.machines[n].daemon.as_mut()?;
         if daemon.measured_at.is_some_and(|at| now.since(at) < MEASURED_EVERY) {

@@ -83,8 +83,8 @@ pub struct SpecKeyArgs {
     /// Begin to copy a member's successor when its node has been silent for a minute. A new cluster has true
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub early_copies: Option<bool>,
-    /// Let the controller switch over or move standbys to take load off busy nodes, within the maintenance window if there is one. A
-    /// new cluster has false
+    /// Let the controller switch over or move standbys to take load off busy nodes, within the maintenance window if there is one. By
+    /// default, a cluster with a window allows it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub rebalance: Option<bool>,
     /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off

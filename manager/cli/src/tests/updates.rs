@@ -110,13 +110,13 @@ async fn rebalancing_and_early_copies_are_switched_by_options_and_by_a_file() {
         let spec = all.fake.record().cluster_named("app").unwrap().spec.clone();
         (spec.rebalance, spec.early_copies)
     };
-    assert_eq!(switches(), (false, true));
+    assert_eq!(switches(), (None, true));
     all.run("cluster update app --rebalance --early-copies=false --no-wait").await.result.unwrap();
-    assert_eq!(switches(), (true, false));
+    assert_eq!(switches(), (Some(true), false));
     let shown = all.run("cluster show app").await.out;
     assert!(shown.contains("rebalance = true, early_copies = false"), "{shown}");
     all.type_in("cluster update app --file - --no-wait", Some("early_copies = true")).await.result.unwrap();
-    assert_eq!(switches(), (true, true));
+    assert_eq!(switches(), (Some(true), true));
 }
 
 #[tokio::test]

@@ -160,7 +160,7 @@ mod tests {
     fn the_switches_for_rebalancing_and_early_copies_wait_for_their_version() {
         let plain = || ClusterSpec::named("app");
         for (key, spec) in [
-            ("rebalance", ClusterSpec { rebalance: true, ..plain() }),
+            ("rebalance", ClusterSpec { rebalance: Some(true), ..plain() }),
             ("early_copies", ClusterSpec { early_copies: false, ..plain() }),
         ] {
             let gate = |spec: &ClusterSpec, form| {

@@ -60,7 +60,7 @@ impl Rebalancer<'_> {
         let (facts, tired) = (Facts::seen(self.observed, self.policy, self.observed.now), self.changed_within(REST));
         let may_change = |cluster: &ClusterRecord| {
             automatic.is_none()
-                || (cluster.spec.rebalance
+                || (cluster.spec.allows_rebalancing()
                     && cluster.may_act_unasked()
                     && self.is_in_window(cluster)
                     && !tired.contains(&cluster.id))

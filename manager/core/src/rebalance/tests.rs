@@ -35,7 +35,6 @@ fn busy() -> (World, Record) {
         record.nodes.insert(held.id, held);
     }
     world.record.spec.maintenance_window = Some("Sun 02:00-04:00".into());
-    world.record.spec.rebalance = true;
     record.clusters.insert(world.record.id, world.record.clone());
     (world, record)
 }
@@ -70,10 +69,12 @@ fn the_controller_waits_for_the_switch_half_an_hour_the_window_and_the_clusters_
     assert_eq!(actions(&world, &record, Some(&busy)), []);
     let [mut any_time, mut switched_off] = [record.clone(), record.clone()];
     any_time.clusters.get_mut(&world.record.id).unwrap().spec.maintenance_window = None;
+    assert_eq!(actions(&world, &any_time, Some(&busy)), []);
+    any_time.clusters.get_mut(&world.record.id).unwrap().spec.rebalance = Some(true);
     assert_eq!(actions(&world, &any_time, Some(&busy)).len(), 1);
 
     world.observed.wall = sunday("03:00");
-    switched_off.clusters.get_mut(&world.record.id).unwrap().spec.rebalance = false;
+    switched_off.clusters.get_mut(&world.record.id).unwrap().spec.rebalance = Some(false);
     assert_eq!((actions(&world, &switched_off, Some(&busy)).len(), actions(&world, &switched_off, None).len()), (0, 1));
     for (at, by_hand) in [(sunday("02:58"), 0), (sunday("02:00"), 1)] {
         let (kind, cluster, state) = (OperationKind::Switchover, world.record.id, OperationState::Succeeded { at });

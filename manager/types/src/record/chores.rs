@@ -33,7 +33,7 @@ impl Chore {
             (Self::MinorUpgrade, minor.running().is_some() || minor.rehearses.is_some()),
             (Self::Pause, cluster.planned.pause.is_some()),
             (Self::RecoveryLogin, cluster.recovery_to_clean_up().is_some() && cluster.check_active().is_ok()),
-            (Self::Rebalance, cluster.spec.rebalance),
+            (Self::Rebalance, cluster.spec.allows_rebalancing()),
             (Self::TrustStage, cluster.secrets.trust.stage != TrustStage::NodeKeys),
         ];
         all.into_iter().filter_map(|(chore, has_it)| has_it.then_some(chore))

@@ -173,10 +173,9 @@ macro_rules! spec_keys { ($make:ident) => { $make! {
         /// When planned work may disturb clients, such as `Sun 02:00-04:00`; `none` removes the window.
         special String;
     /// Lets the controller switch the leader over, or move a standby, to take load off a node that has been busy for 30 minutes. With
-    /// a `maintenance_window`, it does so only in that window.
-    #[serde(default, skip_serializing_if = "is_not")]
-    #[schema(default = false)]
-    rebalance: bool, Always since RIGHTS =>
+    /// a `maintenance_window`, it does so only in that window. If absent, it is on for a cluster that has a window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rebalance: Option<bool>, Always since RIGHTS =>
         /// Whether the controller may switch the leader over, or move a standby, to take load off a busy node.
         plain bool;
     /// How much WAL a replication slot may retain on the leader: a size such as `8GB` (at least 256MB), or `auto` for a

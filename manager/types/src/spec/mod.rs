@@ -61,8 +61,13 @@ const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
 impl ClusterSpec {
     /// The switches for automatic work that differ from their defaults.
     pub fn switches_in_words(&self) -> Vec<&'static str> {
-        let all = [(self.rebalance, "rebalance = true"), (!self.early_copies, "early_copies = false")];
-        all.into_iter().filter_map(|(is_set, text)| is_set.then_some(text)).collect()
+        let rebalance = self.rebalance.map(|is_on| if is_on { "rebalance = true" } else { "rebalance = false" });
+        rebalance.into_iter().chain((!self.early_copies).then_some("early_copies = false")).collect()
+    }
+
+    /// Whether the controller may rebalance the cluster unasked. Specs of earlier releases have no such key, and allow it by their window.
+    pub fn allows_rebalancing(&self) -> bool {
+        self.rebalance.unwrap_or(self.maintenance_window.is_some())
     }
 
     /// Whether any backup option differs from its default.
@@ -355,12 +360,28 @@ mod tests {
 
     #[test]
     fn a_switch_is_stored_only_if_it_differs_from_its_default() {
-        for (key, default) in [("rebalance", false), ("early_copies", true)] {
-            for value in [default, !default] {
-                let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app","{key}":{value}}}"#)).unwrap();
-                let is_stored = serde_json::to_string(&spec).unwrap().contains(key);
-                assert_eq!((is_stored, !spec.switches_in_words().is_empty()), (value != default, value != default));
-            }
+        for (key, value, differs) in [
+            ("rebalance", true, true),
+            ("rebalance", false, true),
+            ("early_copies", true, false),
+            ("early_copies", false, true),
+        ] {
+            let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app","{key}":{value}}}"#)).unwrap();
+            let is_stored = serde_json::to_string(&spec).unwrap().contains(key);
+            assert_eq!((is_stored, !spec.switches_in_words().is_empty()), (differs, differs));
+        }
+    }
+
+    #[test]
+    fn a_released_spec_allows_rebalancing_by_its_window() {
+        for (keys, allows) in [
+            (r#""members":3"#, false),
+            (r#""maintenance_window":"Sun 02:00-04:00""#, true),
+            (r#""maintenance_window":"Sun 02:00-04:00","rebalance":false"#, false),
+            (r#""rebalance":true"#, true),
+        ] {
+            let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app",{keys}}}"#)).unwrap();
+            assert_eq!(spec.allows_rebalancing(), allows, "{keys}");
         }
     }
 

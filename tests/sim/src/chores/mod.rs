@@ -77,7 +77,8 @@ impl Chore {
             Self::Promotions => !record.promotions.is_empty(),
             Self::Drills => record.has_chore(Indexed::Restore),
             Self::Autoscaling => record.count_scaling_clusters() > 0,
-            Self::Rebalancing => record.clusters.values().any(|cluster| cluster.spec.rebalance),
+            // A window alone allows it too, but the nodes measure only after an order has set the key.
+            Self::Rebalancing => record.clusters.values().any(|cluster| cluster.spec.rebalance == Some(true)),
             Self::Notices => is_combined && record.has_format(FORM),
             Self::Pauses => record.pause.is_some() || record.has_chore(Indexed::Pause),
             Self::Maintenance => !record.maintenance.is_unused(),

@@ -192,7 +192,7 @@ impl Requests<'_> {
         }
         let spec = &cluster.spec;
         let has_no_host = usize::from(spec.members + spec.warm) > record.nodes.len();
-        if !spec.sleep_after.is_off() || !spec.autoscale.is_off() || spec.rebalance || has_no_host {
+        if !spec.sleep_after.is_off() || !spec.autoscale.is_off() || spec.rebalance.is_some() || has_no_host {
             all.push(self.update(cluster, |spec| {
                 (spec.sleep_after, spec.autoscale, spec.rebalance) = Default::default();
                 (spec.cpu, spec.warm) = (None, if has_no_host { 0 } else { spec.warm });

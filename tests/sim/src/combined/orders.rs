@@ -200,7 +200,7 @@ impl Requests<'_> {
             }
             Order::Rebalance => {
                 self.world.load.small_host = Some(machine_of(member.node));
-                return Ok(self.update(cluster, |spec| spec.rebalance = true));
+                return Ok(self.update(cluster, |spec| spec.rebalance = Some(true)));
             }
             Order::Home => {
                 let region = self.record.nodes[&member.node].region.clone();
