@@ -63,8 +63,13 @@ impl Plan {
 
     /// Whether the clusters whose specs match the file also run with them.
     pub fn is_in_effect(&self) -> bool {
-        self.clusters_to(PlanAction::None)
-            .all(|one| one.refused.is_empty() && one.waiting.is_empty() && one.operation.is_none())
+        !self.differs_in_postgres()
+            && self.clusters_to(PlanAction::None).all(|one| one.waiting.is_empty() && one.operation.is_none())
+    }
+
+    /// Whether Postgres refuses an object of the file, or SQL has changed one. Work that is only pending is no difference.
+    pub fn differs_in_postgres(&self) -> bool {
+        self.clusters_to(PlanAction::None).any(|one| !one.refused.is_empty() || !one.drifted.is_empty())
     }
 
     /// Whether the file has values of secret settings that the token may not compare.
@@ -121,7 +126,7 @@ impl Plan {
         }
         for plan in self.clusters_to(PlanAction::None) {
             let running = plan.operation.map(|operation| format!("operation {operation} has not ended"));
-            let parts = plan.refused.iter().chain(&plan.waiting).chain(&running);
+            let parts = plan.refused.iter().chain(&plan.drifted).chain(&plan.waiting).chain(&running);
             lines.extend(parts.map(|part| format!("? cluster {}: {}", plan.name, one_line(part))));
         }
         for plan in &self.clusters {

@@ -67,7 +67,10 @@ pub struct PlanView {
     /// The parts of the present spec that Postgres refuses.
     #[serde(default)]
     pub refused: Vec<String>,
-    /// The parts of the present spec that wait for a restart, or for the leader's next check of the roles.
+    /// The roles of the present spec that have other options in Postgres, until the leader's next check.
+    #[serde(default)]
+    pub drifted: Vec<String>,
+    /// The parts of the present spec that wait for a restart.
     #[serde(default)]
     pub waiting: Vec<String>,
     /// The secret settings whose values in the request were not compared, because the caller's role is below `owner`.
@@ -245,7 +248,7 @@ async fn plan_cluster(
         if let Some(held) = held.filter(|held| held.is_confirmed() && !spec.roles.is_empty())
             && let Ok(ObjectsAnswer::Roles(roles)) = app.objects(held.id, ObjectsAsked::ListRoles).await
         {
-            plan.waiting.extend(drifted(spec, &roles));
+            plan.drifted = drifted(spec, &roles);
         }
         return Ok(Json(plan));
     }

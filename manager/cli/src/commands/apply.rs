@@ -30,7 +30,7 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
     }
     if args.check {
         let drift = Failure::new(Exit::Drift, "the deployment differs from the file; nothing was changed");
-        return if plan.changed || !plan.is_in_effect() { Err(drift) } else { Ok(()) };
+        return if plan.changed || plan.differs_in_postgres() { Err(drift) } else { Ok(()) };
     }
     let losing = plan.losing();
     if !losing.is_empty() && !args.allow_loss {

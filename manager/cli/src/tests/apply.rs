@@ -36,8 +36,8 @@ async fn a_file_is_checked_applied_and_exported_and_then_nothing_changes() {
         for options in ["--check", "--prune"] {
             let again = all.apply(file, options).await;
             assert!(
-                // The operations still run, so the file is not in effect yet.
-                again.result.is_ok() == (options != "--check") && again.out.contains("nothing to change"),
+                // The operations still run. That is no difference, also for `--check`.
+                again.result.is_ok() && again.out.contains("nothing to change"),
                 "{:?} {}",
                 again.result,
                 again.out
@@ -92,6 +92,7 @@ async fn a_change_after_the_plan_is_refused_and_a_second_run_does_the_rest() {
     second.result.unwrap();
     let checked = all.run(&format!("{line} --check")).await;
     assert!(checked.out.contains("nothing to change") && checked.out.contains("has not ended"), "{}", checked.out);
+    checked.result.unwrap();
 }
 
 #[tokio::test]
