@@ -9,6 +9,14 @@ pub(crate) fn kept(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     let mut all = Vec::from_iter(roles.map(|role| {
         format!("roles.{role}: the role stays, with its rights; `pgstead role drop {cluster} {role}` removes it")
     }));
+    for (name, old) in &before.roles {
+        let Some(new) = after.roles.get(name).filter(|new| !new.revoke_removed) else { continue };
+        all.extend(old.member_of.difference(&new.member_of).map(|of| {
+            format!(
+                "roles.{name}: it stays a member of {of}; add revoke_removed = true to revoke that with this change"
+            )
+        }));
+    }
     for (name, old) in &before.databases {
         let Some(new) = after.databases.get(name) else {
             all.push(format!(

@@ -13,7 +13,7 @@ pub struct RoleSchema {
     /// Whether the role can log in, with a password that pgstead generates. Defaults to `true` for a new role.
     #[schema(required = false)]
     login: Option<bool>,
-    /// Roles that it is a member of, such as `pg_read_all_data`. A name that leaves the list is revoked. Other memberships stay.
+    /// Roles that it is a member of, such as `pg_read_all_data`. Other memberships are not revoked.
     #[schema(required = false)]
     member_of: BTreeSet<String>,
     /// Maximum number of concurrent sessions.
@@ -22,6 +22,9 @@ pub struct RoleSchema {
     /// Whether the role may create databases.
     #[schema(required = false)]
     createdb: Option<bool>,
+    /// Revokes a membership that leaves `member_of`, and resets `login`, `createdb` or `connection_limit` when that key leaves the spec.
+    #[schema(required = false, default = false)]
+    revoke_removed: bool,
     /// `session` or `transaction`. It overrides `gateway.pool` for this role.
     #[schema(required = false, value_type = Option<String>)]
     pool: Option<PoolMode>,

@@ -472,6 +472,7 @@ impl ClusterSpec {
             (self.has_newer_object_options(), formats::SAFEGUARDS, "locale, encoding, createdb or such a name", false),
             (self.names_gateway_keys(), formats::SESSIONS, "[gateway] or the limits of a role", true),
             (self.backups.has_time_of_day(), formats::OPERATOR, "a time of day for backups", false),
+            (self.roles.values().any(|role| role.revoke_removed), formats::OPERATOR, "revoke_removed", false),
             (self.setting("archive_command").is_some(), formats::OPERATOR, "archive_command", false),
             (gateway.reads.is_some(), formats::REGIONS, "gateway.reads", false),
             (gateway.shared_port || gateway.edges, formats::REGIONS, "gateway.shared_port or gateway.edges", false),
@@ -525,6 +526,7 @@ mod tests {
             (r#""project":"shop""#, formats::CONSOLE, false),
             (r#""sleep_after":"1h""#, formats::FLEET, true),
             (r#""backups":"daily at 02:00 keep 7""#, formats::OPERATOR, false),
+            (r#""roles":{"etl":{"revoke_removed":true}}"#, formats::OPERATOR, false),
             (r#""image":"gis""#, formats::RUNTIMES, false),
         ] {
             let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app",{keys}}}"#)).unwrap();

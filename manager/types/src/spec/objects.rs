@@ -79,7 +79,7 @@ pub struct RoleSpec {
     /// Whether the role can log in, with a password that pgstead generates. The default for a new role is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<bool>,
-    /// Roles that are granted to this role, such as `pg_read_all_data`. A name that leaves the list is revoked.
+    /// Roles that are granted to this role, such as `pg_read_all_data`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub member_of: BTreeSet<String>,
     /// The role's `CONNECTION LIMIT`.
@@ -88,6 +88,9 @@ pub struct RoleSpec {
     /// Whether the role may create databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub createdb: Option<bool>,
+    /// Whether a membership or an option that leaves this spec is taken back in Postgres.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoke_removed: bool,
     /// `session` or `transaction`. It overrides `gateway.pool` for this role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<PoolMode>,

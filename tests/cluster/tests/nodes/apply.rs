@@ -52,7 +52,7 @@ async fn a_second_file_leaves_the_rights_that_it_would_give_alone() -> anyhow::R
         let has = |key: &&str| BuildHasherDefault::<DefaultHasher>::default().hash_one((file, key)) & 1 == 1;
         let groups = Vec::from_iter(["pg_read_all_data", "pg_write_all_data", "pg_monitor"].into_iter().filter(has));
         let keys = Vec::from_iter(["login = false", "createdb = true", "connection_limit = 5"].into_iter().filter(has));
-        format!("member_of = {groups:?}\n{}", keys.join("\n"))
+        format!("revoke_removed = true\nmember_of = {groups:?}\n{}", keys.join("\n"))
     };
     for file in 0..6 {
         // `clerk` has had all earlier files. The other role has only this one.

@@ -31,8 +31,12 @@ pub async fn write(sql: &Sql, cluster: ClusterId, roles: &Roles) -> Result<(), I
     run(sql, &format!("COMMENT ON ROLE {GATEWAY_ROLE} IS {}", text(&note))).await
 }
 
-/// The statements that take back the options that `given` has and `wanted` lacks. `exists` tells whether a role is still there.
+/// The statements that take back the options that `given` has and `wanted` lacks, if `wanted` asks for that.
+/// `exists` tells whether a role is still there.
 pub fn take_back(role: &str, given: &RoleSpec, wanted: &RoleSpec, exists: impl Fn(&str) -> bool) -> Vec<String> {
+    if !wanted.revoke_removed {
+        return Vec::new();
+    }
     let defaults = [
         (given.login == Some(false) && wanted.login.is_none(), "LOGIN"),
         (given.createdb == Some(true) && wanted.createdb.is_none(), "NOCREATEDB"),
@@ -44,4 +48,19 @@ pub fn take_back(role: &str, given: &RoleSpec, wanted: &RoleSpec, exists: impl F
         .map(|(_, option)| format!("ALTER ROLE {} {option}", name(role)));
     let revoked = given.member_of.difference(&wanted.member_of).filter(|of| exists(of));
     reset.chain(revoked.map(|of| format!("REVOKE {} FROM {}", name(of), name(role)))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spec_takes_rights_back_only_if_it_asks_for_that() {
+        let member_of = ["pg_monitor".to_string()].into();
+        let given = RoleSpec { member_of, createdb: Some(true), ..RoleSpec::default() };
+        assert!(take_back("etl", &given, &RoleSpec::default(), |_| true).is_empty());
+        let wanted = RoleSpec { revoke_removed: true, ..RoleSpec::default() };
+        let statements = take_back("etl", &given, &wanted, |_| true).join("; ");
+        assert!(statements.contains("NOCREATEDB; REVOKE") && statements.contains("pg_monitor"), "{statements}");
+    }
 }
