@@ -1,8 +1,9 @@
 -- The state of this session. convert_to(.., 'SQL_ASCII') gives the server's bytes, and textsend gives the client's.
+-- It calls the functions behind pg_settings, pg_locks and pg_cursors, because Postgres would expand each view for every probe.
 SELECT CASE WHEN source OPERATOR(pg_catalog.=) 'session' THEN 'setting' ELSE 'default' END,
        pg_catalog.convert_to(name, 'SQL_ASCII'), pg_catalog.convert_to(setting, 'SQL_ASCII'),
        CASE WHEN name OPERATOR(pg_catalog.=) 'synchronous_commit' THEN reset_val END
-  FROM pg_catalog.pg_settings
+  FROM pg_catalog.pg_show_all_settings()
  WHERE source OPERATOR(pg_catalog.=) 'session' OR name OPERATOR(pg_catalog.~~) '%.%'
     OR name OPERATOR(pg_catalog.=) 'synchronous_commit'
 UNION ALL
@@ -23,10 +24,10 @@ UNION ALL
 SELECT 'channel', pg_catalog.textsend(channel), NULL, NULL FROM pg_catalog.pg_listening_channels() AS channel
 UNION ALL
 SELECT 'locks', NULL, NULL, NULL
- WHERE EXISTS (SELECT FROM pg_catalog.pg_locks
+ WHERE EXISTS (SELECT FROM pg_catalog.pg_lock_status()
                 WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid())
 UNION ALL
-SELECT 'cursors', NULL, NULL, NULL WHERE EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable)
+SELECT 'cursors', NULL, NULL, NULL WHERE EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable)
 UNION ALL
 -- 2615 is pg_namespace.
 SELECT 'temporary', NULL, NULL, NULL
