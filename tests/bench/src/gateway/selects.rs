@@ -4,10 +4,16 @@ use super::deployment::{Deployment, Way};
 use super::proxies::{self, Bouncer};
 use crate::figures::{ratio, summary};
 use anyhow::Context;
+use pgstead_types::Tick;
+use std::pin::pin;
+use std::time::Duration;
 
 const ROUND_SECONDS: &str = "3";
-/// pgbench's time includes the logins, and 256 of them take several seconds on a slow machine.
-const ROUND_OF_MANY_SECONDS: &str = "8";
+/// pgbench's time includes the logins, and 256 of them take 7 s on a slow machine.
+const ROUND_OF_MANY_SECONDS: &str = "14";
+const ROUND_OF_CONNECTS_SECONDS: &str = "8";
+/// The proxy's CPU time is read this often, because only pgbench's report says when the logins have ended.
+const SAMPLE_EVERY: Duration = Duration::from_millis(25);
 /// The table fits into `shared_buffers`, so no disk takes part.
 const SCALE: &str = "2";
 const FEW: &[&str] = &["-c", "16"];
@@ -29,17 +35,39 @@ impl<'a> Series<'a> {
     }
 
     async fn run_round(&mut self) -> anyhow::Result<()> {
-        let before_ns = self.way.pid.map(cpu_ns).transpose()?;
-        let seconds = if self.load == FEW { ROUND_SECONDS } else { ROUND_OF_MANY_SECONDS };
-        let report = self.way.pgbench(&[&["-n", "-S", "-j", "2", "-T", seconds], self.load].concat()).await?;
+        let (way, load) = (self.way, self.load);
+        let seconds = if load == FEW {
+            // pgbench's rate leaves out its logins. A pool would open its backends only afterwards.
+            way.pgbench(&[&["-n", "-S", "-j", "2", "-t", "100"], load].concat()).await?;
+            ROUND_SECONDS
+        } else if load == MANY_CONNECTING {
+            ROUND_OF_CONNECTS_SECONDS
+        } else {
+            ROUND_OF_MANY_SECONDS
+        };
+        let args = [&["-n", "-S", "-j", "2", "-T", seconds], load].concat();
+        let mut running = pin!(way.pgbench(&args));
+        let began = Tick::now();
+        let mut samples: Vec<(Duration, u64)> = Vec::new();
+        let report = loop {
+            if let Some(pid) = way.pid {
+                samples.push((Tick::now().since(began), cpu_ns(pid)?));
+            }
+            if let Ok(report) = tokio::time::timeout(SAMPLE_EVERY, running.as_mut()).await {
+                break report?;
+            }
+        };
         let figure = |label: &str| {
             let found =
                 report.lines().find_map(|line| line.strip_prefix(label)?.split(' ').next()?.parse::<f64>().ok());
             found.with_context(|| format!("pgbench printed no {label:?}: {report}"))
         };
         self.per_second.push(figure("tps = ")?);
-        if let (Some(pid), Some(before_ns)) = (self.way.pid, before_ns) {
-            let used_us = cpu_ns(pid)?.saturating_sub(before_ns) as f64 / 1000.0;
+        if let Some(pid) = way.pid {
+            let logins_ms = if load == MANY_CONNECTING { 0.0 } else { figure("initial connection time = ")? };
+            let first = samples.iter().find(|(at, _)| at.as_secs_f64() * 1000.0 >= logins_ms);
+            let (_, before_ns) = first.with_context(|| format!("the logins took the whole round: {report}"))?;
+            let used_us = cpu_ns(pid)?.saturating_sub(*before_ns) as f64 / 1000.0;
             self.cpu_us.push(used_us / figure("number of transactions actually processed: ")?);
         }
         Ok(())
@@ -63,11 +91,12 @@ pub async fn measure(ours: &Deployment, beside: Option<&Deployment>, rounds: usi
     let (direct, gateway, pooled) = (ours.direct(), ours.gateway("gateway")?, ours.pooled("gateway, pooled")?);
     let other = beside.map(|deployment| deployment.gateway("gateway of BESIDE")).transpose()?;
     let other_pooled = beside.map(|deployment| deployment.pooled("gateway of BESIDE, pooled")).transpose()?;
+    // Each series runs next to its references, because the speed of a virtual machine changes within seconds.
     let mut all = vec![
         Series::of(&direct, FEW),
-        Series::of(&haproxy.way, FEW),
-        Series::of(&gateway, FEW),
         Series::of(&bouncer.way, FEW),
+        Series::of(&gateway, FEW),
+        Series::of(&haproxy.way, FEW),
         Series::of(&pooled, FEW),
         Series::of(&bouncer_pooled.way, FEW),
         Series::of(&pooled, MANY),
@@ -90,7 +119,7 @@ pub async fn measure(ours: &Deployment, beside: Option<&Deployment>, rounds: usi
 
 fn print(all: &[Series<'_>], rounds: usize) {
     println!(
-        "\nSelects over TLS: the median of {rounds} rounds of {ROUND_SECONDS} s ({ROUND_OF_MANY_SECONDS} s with 256 clients), with the lowest and the highest.\n"
+        "\nSelects over TLS: the median of {rounds} rounds of {ROUND_SECONDS} s ({ROUND_OF_MANY_SECONDS} s with 256 clients, {ROUND_OF_CONNECTS_SECONDS} s with `-C`), with the lowest and the highest.\n"
     );
     println!("| through | pgbench | per second | CPU of the proxy, µs each |\n|---|---|--:|--:|");
     for Series { way, load, per_second, cpu_us } in all {
@@ -98,9 +127,9 @@ fn print(all: &[Series<'_>], rounds: usize) {
     }
     let [
         _,
-        haproxy,
-        gateway,
         bouncer,
+        gateway,
+        haproxy,
         pooled,
         bouncer_pooled,
         many,
