@@ -8,9 +8,10 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
 /// The longest wait for the connection that probes a new leader. That connection may be stuck for an unrelated reason.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// The leader's node learns of the confirmation together with the gateways, and needs about this long to signal its postmaster. An earlier
-/// connection would be refused after its handshake. A later one waits in the postmaster's queue until the reload has ended.
-const HEAD_START: Duration = Duration::from_millis(5);
+/// The leader's node learns of the confirmation together with the gateways, signals its postmaster some 10 ms later, and the reload takes
+/// as long again. A connection before the signal is refused after its handshake, which delays the signal and the next attempt. One during
+/// the reload waits in the postmaster's queue.
+const HEAD_START: Duration = Duration::from_millis(20);
 
 /// Tracks whether the leader of one epoch has begun to accept clients.
 pub struct Opening {

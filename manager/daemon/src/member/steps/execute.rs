@@ -13,7 +13,7 @@ use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::UpstreamSource;
 use pgstead_replication::instance::{Bootstrap, Seeded, StartAs};
 use pgstead_replication::{AnyInstance, InstanceError};
-use pgstead_types::record::{ClusterRecord, MemberRecord, Restored};
+use pgstead_types::record::{ClusterRecord, Leadership, MemberRecord, Restored};
 use pgstead_types::report::{PostgresSeen, PromiseAnswer, Upstream};
 use pgstead_types::{Bytes, Epoch, MemberId, SnapshotId, Step};
 use pgstead_volumes::VolumeError;
@@ -29,6 +29,10 @@ const CHECKPOINT_WAIT: Duration = Duration::from_millis(500);
 /// How long the old leader of a switchover waits for listeners to fetch their last notifications. Ending a backend drops those.
 /// It exceeds the 200 ms that a listener waits for sessions with temporary objects. A client of the members' port makes it pass in full.
 const LISTENERS_WAIT: Duration = Duration::from_millis(500);
+
+/// A chosen leader needs about this long to admit its standbys. An earlier login is refused, and the leader must end it before its
+/// promotion. The standby has the time of that promotion to log in.
+const LEADER_HEAD_START: Duration = Duration::from_millis(20);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
@@ -205,6 +209,10 @@ impl Executor<'_> {
                     && new.sync_set.members.contains(&incarnation)
                 {
                     self.instance.allow_sparse_segments().await;
+                }
+                if matches!(self.cluster.leadership, Leadership::Chosen { .. }) && self.far_node_of(of.leader).is_none()
+                {
+                    tokio::time::sleep(LEADER_HEAD_START).await;
                 }
                 let start = self.fetch_timeline_start(*of).await;
                 Ok(self.instance.follow_with(&source, start.as_ref()).await?)
