@@ -283,7 +283,8 @@ impl MemberTask {
         let is_new_step = std::mem::replace(&mut self.last_step, step) != step && step.is_some();
         let phase = cluster.planned_change().and_then(|change| change.leader);
         let is_parked = matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining));
-        let may_start = !is_new_step && !is_parked && !self.pace.clients_wait(Tick::now());
+        let now = Tick::now();
+        let may_start = !is_new_step && !is_parked && !self.pace.parks_soon(now) && !self.pace.clients_wait(now);
         let (generation, is_loaded) = if is_steady(seen) {
             (instance.generation().await, instance.has_loaded_config().await)
         } else {

@@ -85,6 +85,10 @@ impl Entry {
         async move { probes.acquire_owned().await.ok() }
     }
 
+    pub fn has_free_probe_turn(&self) -> bool {
+        self.presence.with(|roster| roster.gates.probes.available_permits() > 0)
+    }
+
     /// The cluster's sessions and logins at this gateway.
     pub fn count_sessions(&self) -> usize {
         self.presence.with(|roster| roster.len())

@@ -2,7 +2,7 @@
 
 use crate::pair::Pair;
 use crate::raw::{PROTOCOL_3_0, Raw};
-use crate::world::eventually;
+use crate::world::{eventually, soon};
 use pgstead_types::Tick;
 use pgstead_types::routes::sessions::LeaderPhase;
 use std::time::Duration;
@@ -35,6 +35,26 @@ async fn a_long_transaction_is_reported_and_commits_with_the_help_of_a_second_co
     pair.move_sessions().await;
     assert_eq!(long.value("select count(*) from made").await, "0");
     assert_eq!(preparing.value("execute one").await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_is_never_quiet_has_its_first_probe_before_the_parking() {
+    let mut pair = Pair::start().await;
+    pair.leader.sql("create table items (); grant all on items to app").await;
+    let (mut migration, mut busy) = (pair.raw().await, pair.raw().await);
+    busy.value("prepare p as table items").await;
+    migration.value("begin; lock table items").await;
+    pair.set_phase(Some(LeaderPhase::Announced), |_| {}).await;
+    // The probe shows in the server log, because it gives up describing the statement.
+    let requests = async {
+        while !pair.leader.logged().contains("due to lock timeout") {
+            assert_eq!(busy.value("select 1").await, "1");
+        }
+    };
+    soon("the busy session is probed", requests).await;
+    migration.value("commit").await;
+    pair.move_sessions().await;
+    assert_eq!(busy.value("select count(*) from pg_prepared_statements where name = 'p'").await, "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,11 +23,23 @@ pub struct LeaderChangePace {
     had_leader: bool,
     /// The epoch in which this member stopped as a leader that its standbys did not need.
     dispensable_in: Option<Epoch>,
+    /// When this daemon first saw the switchover that is under way.
+    switchover_since: Option<Tick>,
 }
 
 impl LeaderChangePace {
     pub fn note_epoch(&mut self, cluster: &ClusterRecord, now: Tick) {
         self.note(cluster.epoch, cluster.is_confirmed().then_some(now), now);
+        self.note_switchover(cluster.switchover.is_some(), now);
+    }
+
+    fn note_switchover(&mut self, is_under_way: bool, now: Tick) {
+        self.switchover_since = self.switchover_since.or(Some(now)).filter(|_| is_under_way);
+    }
+
+    /// Whether a switchover is likely to park the clients in a moment. A check that began now would run into their pause.
+    pub fn parks_soon(&self, now: Tick) -> bool {
+        self.switchover_since.is_some_and(|since| now.since(since) < USUAL_TIME)
     }
 
     fn note(&mut self, epoch: Epoch, confirmed: Option<Tick>, now: Tick) {
@@ -89,5 +101,16 @@ mod tests {
             pace.note(Epoch(2), Some(at(ms)), at(ms));
         }
         assert!(pace.clients_wait(at(5299)) && !pace.clients_wait(at(5300)));
+    }
+
+    #[test]
+    fn checks_wait_for_each_switchover_but_not_for_a_slow_one() {
+        let (mut pace, at) = (LeaderChangePace::default(), |ms| Tick::default() + Duration::from_millis(ms));
+        let looks = [(0, false), (100, true), (1099, true), (1100, true), (1200, false), (1300, true), (1400, false)];
+        let waits = looks.map(|(ms, is_under_way)| {
+            pace.note_switchover(is_under_way, at(ms));
+            pace.parks_soon(at(ms))
+        });
+        assert_eq!(waits, [false, true, true, false, false, true, false]);
     }
 }

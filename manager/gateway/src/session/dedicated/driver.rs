@@ -47,6 +47,8 @@ pub struct Driver<'a> {
     /// A probe or a move has happened, which the tracker no longer shows.
     pub has_changed: bool,
     pub probed: Option<Box<Probed>>,
+    /// The backend has had a probe. The first one fills its caches, and costs several times as much as the next.
+    pub is_warm: bool,
     /// How the backend has ended, with its last message.
     pub lost: Option<(Loss, Option<Vec<u8>>)>,
     /// The session has made or seen no commit that this epoch lacks.
@@ -89,6 +91,7 @@ impl<'a> Driver<'a> {
             leave,
             has_changed: false,
             probed: None,
+            is_warm: false,
             lost: None,
             epoch: backend.epoch,
             quiet_since: (0, now),

@@ -128,7 +128,7 @@ impl Driver<'_> {
         }
         session.held().found_stale = false;
         session.note_move();
-        self.spread_attempts = 0;
+        (self.spread_attempts, self.is_warm) = (0, false);
         self.counted = session.login.shared.replicas.count(&session.cluster, &new.target);
         self.is_read_only |= new.target.leads.is_none();
         self.was_on_standby |= new.target.leads.is_none();

@@ -103,6 +103,10 @@ impl Driver<'_> {
         if session.is_listed && session.entry.is_probe_asked() {
             return true;
         }
+        // The first probe is made before the pause, also of a busy session. That session must not queue for it behind others.
+        if is_announced(role) && !self.is_warm && !self.is_pooled() && session.entry.has_free_probe_turn() {
+            return true;
+        }
         let is_quiet = now.since(self.quiet_since.1) >= quiet_time(role);
         match work {
             // The session must notice the end of a long transaction, or a planned change would wait for its next alarm.

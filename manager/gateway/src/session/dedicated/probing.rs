@@ -21,7 +21,7 @@ impl Driver<'_> {
         let database = &login.visitor.startup.database;
         let probing = Probing { catalogs: &login.shared.catalogs, cluster: &cluster, database, depth: Depth::Move };
         self.has_changed |= self.tracker.may_have_changed();
-        self.probe_turn = None;
+        (self.probe_turn, self.is_warm) = (None, true);
         let (turn, mut to_client) = (session.entry.probe_turn(), Vec::new());
         let work = async {
             let _turn = turn.await;
