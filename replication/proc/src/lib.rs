@@ -1,5 +1,9 @@
 //! Reads processes from `/proc`. A process is identified by its pid together with its start time, because the kernel reuses pids.
 
+mod shared_memory;
+
+pub use shared_memory::hold_shared_memory;
+
 use rustix::process::{Pid, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,6 +5,7 @@ pub mod follow_upstream;
 pub mod initdb;
 pub mod promote;
 pub mod relay;
+mod shared_buffers;
 pub mod single_user_recovery;
 pub mod standby_minimums;
 pub mod start_stop;

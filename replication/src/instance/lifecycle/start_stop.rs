@@ -1,6 +1,7 @@
 //! Starts, stops and fences Postgres. Every start is as a standby without an upstream, so a primary exists only after a promotion in a
 //! recorded epoch (`docs/decisions/0004-every-start-is-a-standby-start.md`).
 
+use super::shared_buffers;
 use crate::atomic_files::{self, Survives};
 use crate::guard::{GuardClient, GuardError, GuardPaths, StopMode};
 use crate::instance::archive::stable_paths;
@@ -171,6 +172,7 @@ impl Instance {
         let Some(guard) = self.guard_if_any().await else { return self.must_be_down().await };
         let begun = Tick::now();
         let mut events = self.guard_events();
+        let buffers = if self.applied().leads { shared_buffers::hold(&guard).await } else { None };
         match guard.stop(mode).await {
             // The guard refuses a stop if no postmaster runs, which is fine here.
             Ok(()) | Err(GuardError::Refused { .. }) => {}
@@ -180,6 +182,9 @@ impl Instance {
         loop {
             let status = guard.status().await?;
             if status.tree_empty {
+                if let Some(buffers) = buffers {
+                    shared_buffers::free_later(buffers);
+                }
                 return Ok(());
             }
             let waited = Tick::now().since(begun);
