@@ -22,6 +22,8 @@ const AFTER: Duration = Duration::from_millis(300);
 const QUIET: Duration = Duration::from_secs(3);
 /// A host stays silent for at least this long. pgstead would take a shorter silence for a stall, and wait longer in the next rounds.
 const SILENT_MIN: Duration = Duration::from_secs(2);
+/// Clients that are not paused have a write acknowledged within this time.
+const GLANCE: Duration = Duration::from_millis(10);
 /// Number of acknowledged writes that shows that clients have resumed after a fault.
 const ENOUGH: usize = 100;
 /// How many times the benchmark tries to inject a fault with the controller on the right node. Raft may elect another one at any time.
@@ -254,7 +256,7 @@ async fn inject(bed: &mut Testbed, fault: Fault, load: Load, first_id: i64) -> a
                 bed.thaw_node(leader);
             }
         }
-        bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
+        wait_for_writes_elsewhere(bed, &writers, leader).await?;
         let written = wind_down(writers).await;
         if matches!(fault, Fault::NodeKilled | Fault::ControllerNodeKilled) {
             bed.start_daemon(leader)?;
@@ -262,6 +264,23 @@ async fn inject(bed: &mut Testbed, fault: Fault, load: Load, first_id: i64) -> a
         return judge(&target, &written?, at).await.map(Some);
     }
     Ok(None)
+}
+
+/// Waits until another node than `old` leads. It asks the API only while the clients write, because nobody polls the pair in its pause.
+async fn wait_for_writes_elsewhere(bed: &Testbed, writers: &Writers, old: usize) -> anyhow::Result<()> {
+    let has_moved = async || {
+        let since = Tick::now();
+        tokio::time::sleep(GLANCE).await;
+        if writers.acknowledged_since(since) == 0 {
+            return Err("no client writes".to_string());
+        }
+        match bed.leader_node(CLUSTER).await {
+            Ok(number) if number != old => Ok(()),
+            Ok(number) => Err(format!("node {number} leads")),
+            Err(error) => Err(format!("{error:#}")),
+        }
+    };
+    bed.wait_for("the clients write to another leader", PATIENCE, has_moved).await
 }
 
 /// Injects the same fault into the plain pair, and rebuilds its standby afterwards.
