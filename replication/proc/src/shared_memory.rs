@@ -4,8 +4,12 @@ use rustix::fs::{Mode, OFlags};
 use std::os::fd::OwnedFd;
 
 /// The kernel frees the memory when this descriptor is closed, and not while the process exits. The descriptor cannot read or write it.
-/// `None` without root, and for huge pages.
+/// `None` without root, for huge pages, and under strict overcommit.
 pub fn hold_shared_memory(pid: i32) -> Option<OwnedFd> {
+    // Held memory stays committed, so the kernel could refuse the memory of the next Postgres that starts.
+    if std::fs::read_to_string("/proc/sys/vm/overcommit_memory").ok()?.trim() == "2" {
+        return None;
+    }
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).ok()?;
     let path = format!("/proc/{pid}/map_files/{}", shared_range(&maps)?);
     rustix::fs::open(path.as_str(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()
