@@ -11,7 +11,7 @@ use pgstead_backups::transfer::{self, Fetch, Listing, PagesAsked};
 use pgstead_backups::{Error, Progress, Root};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::{BackupEnd, CloneProgress};
-use pgstead_types::{BackupId, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick};
+use pgstead_types::{BackupId, Bytes, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,6 +31,8 @@ const IDLE_MAX: Duration = Duration::from_mins(30);
 /// After so many attempts that a reachable source has failed, `pg_basebackup` begins again. It needs no daemon there, moves the member's
 /// slot on while it copies, and makes Postgres count a damaged page.
 const FAILURES_MAX: u32 = 3;
+/// The lowest rate of `pg_basebackup`, in bytes per second.
+const RATE_MIN: u64 = 32 << 10;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -163,6 +165,8 @@ pub struct Resumption<'a> {
     pub failures: &'a Failures,
     pub from: PeerAddress,
     pub attempt: Attempt,
+    /// Bytes of fetched pages per second. Equal pages do not count, or a copy that is often interrupted would never end.
+    pub rate_max: Option<Bytes>,
     /// Starts as false. A request sets it when it has waited in vain.
     pub is_line_broken: AtomicBool,
 }
@@ -198,9 +202,9 @@ impl Resumption<'_> {
         tracing::info!(member = %self.attempt.copier, "the copy resumes");
         instance.resume_copy().await?;
         let into = instance.config().data_dir.clone();
-        self.receive(transfer::receive_data, &into, data, tell).await?;
+        self.receive(transfer::receive_data, &into, data, self.rate_max, tell).await?;
         let (end, wal): (BackupEnd, Listing) = serde_json::from_slice(&self.ask(Asked::End).await?)?;
-        self.receive(transfer::receive_wal, &into, wal, &|_| {}).await?;
+        self.receive(transfer::receive_wal, &into, wal, None, &|_| {}).await?;
         stoppable(&Arc::default(), move |progress| transfer::finish(&into, &end.label, &end.control, progress)).await?;
         Ok(instance.complete_restore().await?)
     }
@@ -211,6 +215,7 @@ impl Resumption<'_> {
         work: fn(&Path, &Listing, Fetch<'_>, &Progress) -> pgstead_backups::Result<()>,
         into: &Path,
         listing: Listing,
+        rate_max: Option<Bytes>,
         tell: CloneProgress<'_>,
     ) -> anyhow::Result<()> {
         // Each thread waits for its answer, so the threads bound the queue.
@@ -222,8 +227,17 @@ impl Resumption<'_> {
         };
         let (progress, into) = (Arc::<Progress>::default(), into.to_path_buf());
         let working = stoppable(&progress, move |progress| work(&into, &listing, &fetch, progress));
+        let turn = &tokio::sync::Mutex::new(());
         let carrying = requested.for_each_concurrent(None, |(asked, reply)| async move {
-            let _ = reply.send(self.ask(Asked::Pages(asked)).await.map_err(|why| Error::Refused(format!("{why:#}"))));
+            let answer = self.ask(Asked::Pages(asked)).await;
+            if let (Ok(packed), Some(rate)) = (&answer, rate_max) {
+                // Like `pg_basebackup`, count the bytes before compression. The threads share the rate, so they wait in turn.
+                let bytes =
+                    zstd::zstd_safe::get_frame_content_size(packed).ok().flatten().unwrap_or(packed.len() as u64);
+                let _turn = turn.lock().await;
+                tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / rate.0.max(RATE_MIN) as f64)).await;
+            }
+            let _ = reply.send(answer.map_err(|why| Error::Refused(format!("{why:#}"))));
         });
         let telling = async {
             loop {

@@ -73,6 +73,9 @@ pub struct Noted {
     /// An operator's rebuild has begun to delete the volume, and the new one is not made yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes_volume: bool,
+    /// The limit in bytes per second with which the last copy began. It also applies when that copy resumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_rate_max: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -71,12 +71,12 @@ impl Executor<'_> {
     }
 
     async fn copy_from(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<(), ExecuteError> {
-        if self.instance.has_unfinished_copy() && self.resume_from(source, progress).await? {
-            return Ok(());
-        }
-        let source = &UpstreamSource { copy_rate_max: self.observe_copy_rate_max().await, ..source.clone() };
+        let source = &UpstreamSource { copy_rate_max: self.notes.get().copy_rate_max, ..source.clone() };
         if let Some(rate) = source.copy_rate_max {
             tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, bytes_per_second = rate.0, "is copied at a limited rate");
+        }
+        if self.instance.has_unfinished_copy() && self.resume_from(source, progress).await? {
+            return Ok(());
         }
         let copied = match self.far_node_of(source.of.source()) {
             Some(_) => self.instance.copy_compressed_from(source, progress).await,
@@ -101,7 +101,8 @@ impl Executor<'_> {
             copier: self.member,
         };
         let (nodes, failures) = (&self.context.backups.nodes, &self.context.backups.copy_failures);
-        let resumption = Resumption { nodes, failures, from, attempt, is_line_broken: false.into() };
+        let resumption =
+            Resumption { nodes, failures, from, attempt, rate_max: source.copy_rate_max, is_line_broken: false.into() };
         resumption.run(self.instance, progress).boxed().await.map_err(ExecuteError::Copy)
     }
 

@@ -41,6 +41,10 @@ impl Executor<'_> {
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
+        if !self.instance.has_unfinished_copy() {
+            let rate_max = self.observe_copy_rate_max().await;
+            self.notes.change(|noted| noted.copy_rate_max = rate_max).map_err(ExecuteError::Notes)?;
+        }
         // This does nothing if the standby has just been restored completely from a repository.
         self.copy_from_nearest(&source, &progress).await
     }

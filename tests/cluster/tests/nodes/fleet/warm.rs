@@ -225,13 +225,46 @@ mod long {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_copy_of_a_warm_standby_takes_a_quarter_of_the_slower_rate() -> anyhow::Result<()> {
-    let config = "disk_rate = \"100MB\"\nnetwork_rate = \"4MB\"".into();
+/// Begins the copy of a warm standby at 1 MB a second. Also returns a session on the leader, and a time before the copy.
+async fn begin_limited_copy() -> anyhow::Result<(Bed, Client, Tick)> {
+    let config = format!("disk_rate = \"100MB\"\nnetwork_rate = \"4MB\"\n{LONG_LEASE}");
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
     bed.run_command("cluster create app --members 2").await?;
     let on_leader = bed.superuser("app", "app").await?;
+    let begun = Tick::now();
     bed.run_command("cluster update app --warm 1 --no-wait").await?;
+    Ok((bed, on_leader, begun))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_copy_keeps_its_rate() -> anyhow::Result<()> {
+    let (mut bed, on_leader, begun) = begin_limited_copy().await?;
+    let finds = async |query: &str| match on_leader.query(query, &[]).await {
+        Ok(rows) if !rows.is_empty() => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    let has_logged = |bed: &Bed, node: usize, text: &str| {
+        std::fs::read_to_string(bed.node(node).log()).is_ok_and(|log| log.contains(text))
+    };
+    let size = "SELECT (sum(pg_database_size(oid)) / 2 ^ 20)::float8 FROM pg_database";
+    let megabytes: f64 = on_leader.query_one(size, &[]).await?.get(0);
+    let has_part = "SELECT 1 FROM pg_stat_progress_basebackup WHERE backup_streamed > 3e6";
+    bed.wait_for("a part is copied", LATER, async || finds(has_part).await).await?;
+    let node = (1..=3).find(|node| has_logged(&bed, *node, "at a limited rate")).context("no copy is limited")?;
+    bed.kill_daemon(node)?;
+    bed.start_daemon(node)?;
+    let both_stream = "SELECT 1 FROM pg_stat_replication HAVING count(replay_lsn) = 2";
+    bed.wait_for("the warm standby streams", LATER, async || finds(both_stream).await).await?;
+    // A slow machine only adds time.
+    let took = Tick::now().since(begun);
+    ensure!(has_logged(&bed, node, "the copy resumes"), "the copy has begun again");
+    ensure!(took.as_secs_f64() > 0.8 * megabytes, "{megabytes} MB took {took:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_warm_standby_takes_a_quarter_of_the_slower_rate() -> anyhow::Result<()> {
+    let (bed, on_leader, _) = begin_limited_copy().await?;
     let is_limited = async || {
         let query = "SELECT query FROM pg_stat_activity WHERE query LIKE 'BASE_BACKUP%'";
         let rows = on_leader.query(query, &[]).await.map_err(|error| error.to_string())?;
