@@ -115,7 +115,7 @@ async fn inquire(listener: Listener, controller: ControllerHandle, node: NodeId,
     }
     let name = record.nodes.get(&node).map_or("?", |node| node.name.as_str());
     let (took_ms, standbys) = (took.as_millis() as u64, witnesses.len());
-    tracing::warn!(node = %name, took_ms, standbys, "a host has given no sign of life in an inquiry");
+    tracing::warn!(node = %name, took_ms, standbys, "a host has given no sign of life in an inquiry; if it had only paused, set `suspicion_ms` in `[timing]` of each node.toml for a fixed wait");
     controller.note_silence(Silence { node, since, witnesses: witnesses.into_iter().collect() });
     if is_controller {
         succeed_in_turn(consensus, node, peers.round_trips()).await;
