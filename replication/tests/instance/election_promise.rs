@@ -159,10 +159,19 @@ async fn a_wal_receiver_that_reconnects_during_a_cut_is_refused() {
             assert!(leader.primary().await.senders.is_empty());
         })
     };
+    leader.settings(&[("log_connections", "on")]);
+    leader.instance.reload().await.unwrap();
+    standby.until_streaming().await;
+    let logins = || leader.log().matches("replication connection authorized").count();
+    let before = logins();
     standby.instance.cut_upstream_watched(&hook).await.unwrap();
     // The postmaster may still start a receiver that was requested before the reload. It has no certificate either.
     assert!(leader.primary().await.senders.is_empty());
     until("no receiver is left", async || standby.instance.receiver_pid().await.is_none().then_some(())).await;
+    standby.until_position().await;
+    assert_eq!(logins(), before, "{}", leader.log());
+    standby.instance.follow(&cluster.source(&leader, &standby, 1)).await.unwrap();
+    until("the log shows an admitted receiver", async || (logins() > before).then_some(())).await;
 }
 
 #[tokio::test]

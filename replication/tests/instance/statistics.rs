@@ -26,12 +26,15 @@ async fn statistics_survive_foreign_encodings_and_a_locked_catalog_costs_one_con
     // An autovacuum worker would wait too.
     leader.settings(&[("autovacuum", "off")]);
     leader.instance.reload().await.unwrap();
+    retry_if_slow(async || leader.instance.statistics().await).await;
     // Every login waits for this lock, and no timeout of Postgres ends that wait.
     admin.batch_execute("BEGIN; LOCK pg_db_role_setting").await.unwrap();
     let waiting = "SELECT count(*)::text FROM pg_locks WHERE NOT granted";
     for _ in 0..2 {
         let (one, other) = tokio::join!(leader.instance.databases_bytes(), leader.instance.databases_bytes());
         assert!(matches!(one, Err(InstanceError::SqlTooSlow { .. })) && other.is_err(), "{one:?}");
+        // A sample needs no login, so it works and takes no further connection.
+        assert!(leader.instance.statistics().await.unwrap().is_primary);
     }
     until("the one login waits", async || (value(&admin, waiting).await == "1").then_some(())).await;
     admin.batch_execute("ROLLBACK").await.unwrap();
