@@ -1,6 +1,7 @@
 //! What the gateway has found out about the hosts whose line is down, and which members it gives up for that reason.
 //! A session is ended only if its client can do better by connecting again. If a host has died, sessions wait for the failover.
 
+use pgstead_types::network::lines::LineState;
 use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::{ClusterRoute, Endpoint};
 use pgstead_types::{MemberId, NodeId};
@@ -14,9 +15,16 @@ pub enum Verdict {
     Silent,
     /// The host is silent here, and another gateway has just reached it.
     Bypassed,
+    /// The line is not down, but neither the host's daemon nor its standbys answer.
+    Frozen,
 }
 
-/// It has only nodes whose line is down.
+/// Whether the host's daemon has stopped answering, although the line is not down.
+pub fn lacks_daemon(network: &RouteNetwork, node: NodeId) -> bool {
+    network.lines.peers.get(&node).is_some_and(|line| line.state == LineState::Unknown && line.round_trip_us.is_some())
+}
+
+/// It has only nodes whose line is down, and frozen ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cuts(pub BTreeMap<NodeId, Verdict>);
 
@@ -41,9 +49,13 @@ impl Cuts {
         network.lines.is_down(node) && self.0.get(&node) != Some(&Verdict::Answers)
     }
 
-    /// Drops the nodes whose line has healed.
+    /// Drops the nodes whose line has healed, and the frozen ones whose daemon answers again.
     pub fn still_down(&self, network: &RouteNetwork) -> Self {
-        Self(self.0.iter().filter(|(node, _)| network.lines.is_down(**node)).map(|(node, is)| (*node, *is)).collect())
+        let holds = |(node, is): &(NodeId, Verdict)| match is {
+            Verdict::Frozen => lacks_daemon(network, *node),
+            _ => network.lines.is_down(*node),
+        };
+        Self(self.0.iter().map(|(node, is)| (*node, *is)).filter(holds).collect())
     }
 
     pub fn calc_cut_off(&self, route: &ClusterRoute, network: &RouteNetwork) -> CutOff {

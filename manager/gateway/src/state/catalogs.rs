@@ -4,7 +4,7 @@ use super::ask::{Asker, ProbeError, Row, one_line};
 use super::catalog::{Catalog, CatalogBuilder, Language};
 use crate::backend::Backend;
 use crate::routing_table::Cluster;
-use pgstead_types::{ClusterId, Tick};
+use pgstead_types::{ClusterId, MemberId, Tick};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -135,8 +135,8 @@ struct Entry {
     /// When the last successful check began.
     checked_at: Tick,
     expired_at: Tick,
-    /// One session reads, and the others wait for its result.
-    reading: Arc<tokio::sync::Mutex<()>>,
+    /// One session reads, and the others on its member wait for its result. So a silent member holds up no session of another one.
+    reading: BTreeMap<MemberId, Arc<tokio::sync::Mutex<()>>>,
 }
 
 type Entries = HashMap<ClusterId, HashMap<String, Entry>>;
@@ -185,7 +185,11 @@ impl Catalogs {
         if let Some(catalog) = usable() {
             return Ok(catalog);
         }
-        let reading = self.update(cluster, database, |entry| entry.reading.clone());
+        let member = asker.backend.target.member.endpoint.member;
+        let reading = self.update(cluster, database, |entry| {
+            entry.reading.retain(|_, turn| Arc::strong_count(turn) > 1);
+            entry.reading.entry(member).or_default().clone()
+        });
         let turn = tokio::time::timeout(asker.until.since(Tick::now()), reading.lock()).await;
         let _turn = turn.map_err(|_| ProbeError::Unknown)?;
         if let Some(catalog) = usable() {

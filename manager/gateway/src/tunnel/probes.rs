@@ -1,16 +1,19 @@
-//! Probes the hosts whose line is down, directly and through another gateway. Nothing runs while all lines are up.
+//! Probes the hosts whose line is down, directly and through another gateway, and the standbys of hosts whose daemon is silent.
+//! Nothing runs while all lines are up.
 //! The daemon's word that a peer reaches the host is up to a second old, so it cannot tell a broken line from a host that has just died.
 
 use super::choice::{other_gateways, rank_bypasses, rank_serving};
 use super::handshake::{Hop, dial, round_trip};
 use super::header::Header;
-use crate::connections::cuts::{Cuts, Verdict};
+use crate::connections::cuts::{Cuts, Verdict, lacks_daemon};
+use crate::connections::member::{self, ConnectError};
 use crate::routing_table::RouteTable;
 use pgstead_types::{NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -26,29 +29,36 @@ const MESH_GRACE: Duration = Duration::from_secs(5);
 
 /// A host that has answered must miss this many probes in a row. The daemon's word may be old, and one lost SYN must end no session.
 const MISSES_AFTER_ANSWER: u8 = 3;
+/// A host is frozen only if this many of its standbys are silent, or all that it has.
+const STANDBYS_ASKED: usize = 3;
 
 type Routes = watch::Receiver<Arc<RouteTable>>;
 
 /// Calls `publish` whenever the verdicts differ from those in the routes. Returns when the routes are gone.
 pub async fn follow(mut routes: Routes, publish: impl Fn(&Cuts)) {
     let (found, mut verdicts) = watch::channel(Cuts::default());
-    let (mut tasks, mut probing) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
+    let (mut tasks, mut probing) = (JoinSet::new(), BTreeMap::<(NodeId, bool), AbortHandle>::new());
     loop {
         let table = routes.borrow_and_update().clone();
         let network = &table.network;
-        let is_down =
-            |node: &NodeId| network.lines.is_down(*node) && other_gateways(network).any(|other| other == *node);
-        let down: BTreeSet<NodeId> = network.lines.peers.keys().copied().filter(is_down).collect();
-        probing.retain(|node, task| {
-            if !down.contains(node) {
+        let is_doubtful = |&(node, is_down): &(NodeId, bool)| {
+            (is_down || lacks_daemon(network, node)) && other_gateways(network).any(|other| other == node)
+        };
+        let peers = network.lines.peers.keys().map(|node| (*node, network.lines.is_down(*node)));
+        let doubtful: BTreeSet<(NodeId, bool)> = peers.filter(is_doubtful).collect();
+        probing.retain(|key, task| {
+            if !doubtful.contains(key) {
                 task.abort();
             }
-            down.contains(node)
+            doubtful.contains(key)
         });
-        for node in &down {
-            probing.entry(*node).or_insert_with(|| tasks.spawn(probe_for_ever(routes.clone(), *node, found.clone())));
+        for &(node, is_down) in &doubtful {
+            probing.entry((node, is_down)).or_insert_with(|| match is_down {
+                true => tasks.spawn(probe_for_ever(routes.clone(), node, found.clone())),
+                false => tasks.spawn(watch_standbys(routes.clone(), node, found.clone())),
+            });
         }
-        found.send_modify(|cuts| cuts.0.retain(|node, _| down.contains(node)));
+        found.send_modify(|cuts| cuts.0.retain(|node, is| doubtful.contains(&(*node, *is != Verdict::Frozen))));
         let cuts = verdicts.borrow_and_update().still_down(network);
         if cuts != *table.cuts {
             publish(&cuts);
@@ -93,6 +103,38 @@ async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>
         drop(table);
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+async fn watch_standbys(routes: Routes, node: NodeId, found: watch::Sender<Cuts>) {
+    loop {
+        let table = routes.borrow().clone();
+        if !is_frozen(&table, node).await {
+            found.send_if_modified(|cuts| cuts.0.remove(&node).is_some());
+        } else if found.send_if_modified(|cuts| cuts.0.insert(node, Verdict::Frozen).is_none()) {
+            let node = table.network.directory.nodes.get(&node).map(|node| node.name.as_str());
+            tracing::warn!(node, "neither the daemon nor the standbys of a host answer; their sessions leave");
+        }
+        drop(table);
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The kernel of a frozen host accepts connections, so Postgres itself must answer. A refusal is an answer too.
+async fn is_frozen(table: &RouteTable, node: NodeId) -> bool {
+    let mut attempts = JoinSet::new();
+    for cluster in table.clusters.values() {
+        let Some(listed) = table.network.directory.clusters.get(&cluster.route.cluster) else { continue };
+        let standby = cluster.route.replicas.iter().find(|standby| listed.members.get(&standby.member) == Some(&node));
+        if let Some((standby, tls)) = standby.zip(cluster.tls.as_ref()).filter(|_| attempts.len() < STANDBYS_ASKED) {
+            let standby = member::Member { endpoint: standby.clone(), tls: tls.client.clone() };
+            attempts.spawn(async move {
+                let _ = member::connect(&standby).await?.shutdown().await;
+                Ok::<(), ConnectError>(())
+            });
+        }
+    }
+    let results = attempts.join_all().await;
+    !results.is_empty() && results.iter().all(|result| matches!(result, Err(ConnectError::Silent { .. })))
 }
 
 /// A port on which the gateway of `node` listens, and which the firewalls let this one reach.

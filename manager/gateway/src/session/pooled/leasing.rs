@@ -213,12 +213,12 @@ impl Driver {
         replaced: Option<Box<SharedBackend>>,
     ) -> Result<Option<Result<Opened, NoBackend>>, Ending> {
         let Some(seat) = self.seat(search.access) else { return Ok(None) };
-        if let Some(replaced) = replaced {
-            replaced.backend.close().await;
-        }
         let (login, wish, mut cluster) =
             (session.login.clone(), self.wish(session, search.access), session.cluster.clone());
         let opening = async {
+            if let Some(replaced) = replaced {
+                replaced.backend.close().await;
+            }
             let mut attach = Attach::new(&login, wish);
             loop {
                 if let Some(mut backend) = attach.try_log_in(&cluster, seat.target.clone()).await? {

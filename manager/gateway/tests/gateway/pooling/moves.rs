@@ -1,10 +1,13 @@
 //! Pooled sessions live through changes of the leader on the same terms as other sessions.
 
-use super::{failure, set_pool};
+use super::{failure, send, set_pool};
 use crate::pair::{Pair, value};
+use crate::world::eventually;
+use pgstead_types::Tick;
 use pgstead_types::routes::sessions::{LeaderPhase, ParkReport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,4 +64,20 @@ async fn pooled_sessions_live_through_a_switchover_and_a_failover() {
     assert!(weak.hear_end().await.contains("may lack commits"));
     assert_eq!(reader.value("show work_mem").await, "7MB");
     assert_eq!(failure(&reader.query("insert into writes values (0)").await), "25006");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_catalog_read_that_hangs_on_one_member_holds_up_no_client_of_another() {
+    let mut pair = Pair::start_with(&["max_prepared_transactions=1"], |_| {}).await;
+    set_pool(&mut pair.world, 2).await;
+    let (mut stuck, mut other) = (pair.raw().await, pair.raw_at(&pair.world.read_only(), "").await);
+    pair.catch_up().await;
+    pair.standby.sql("select pg_wal_replay_pause()").await;
+    pair.leader.sql("begin; lock pg_catalog.pg_policy; prepare transaction 'held'").await;
+    let began = Tick::now();
+    send(&mut stuck, "select 1").await;
+    let waiting = "select count(*) > 0 from pg_locks where not granted";
+    eventually("the read of the catalog hangs", async || pair.leader.sql(waiting).await == "t").await;
+    assert_eq!(other.value("select pg_is_in_recovery()").await, "t");
+    assert!(Tick::now().since(began) < Duration::from_secs(5), "the client has waited until that read gave up");
 }

@@ -12,6 +12,7 @@ use pgstead_types::network::lines::LineState;
 use pgstead_types::network::mesh::MeshSettings;
 use pgstead_types::routes::{Endpoint, Routes};
 use pgstead_types::{MemberId, Tick};
+use rustix::process::Signal;
 use std::time::Duration;
 
 fn cut_line_to_a(routes: &mut Routes) {
@@ -138,6 +139,29 @@ async fn a_hanging_daemon_ends_no_session_and_the_mesh_gets_its_time() {
     .await;
     assert!(writer.hear_end().await.contains("take a detour"));
     assert!(Tick::now().since(began) >= Duration::from_secs(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_outlive_the_daemon_of_their_standby_and_leave_a_frozen_host() {
+    let mut pair = start_pair().await;
+    let (address, leader) = (pair.world.read_only(), pair.leader.endpoint().member);
+    let (mut idle, mut busy) = (log_in(&pair, &address, "idle", "").await, log_in(&pair, &address, "busy", "").await);
+    busy.query("begin").await;
+    change(&mut pair.world, |routes| {
+        listed(routes).members.insert(leader, id(B));
+        set_line(routes, A, LineState::Unknown, 1000);
+    })
+    .await;
+    assert_eq!(busy.value("select pg_is_in_recovery() from pg_sleep(2)").await, "t");
+
+    pair.standby.signal(Signal::STOP);
+    let leaving = async { (busy.hear_end().await, idle.value("select pg_is_in_recovery()").await) };
+    let left = tokio::time::timeout(Duration::from_secs(60), leaving).await;
+    pair.standby.signal(Signal::CONT);
+    let (end, is_on_standby) = left.expect("the sessions leave the frozen host");
+    assert!(end.starts_with("57P01") && end.contains("a transaction was open"), "{end}");
+    assert_eq!(is_on_standby, "f");
+    eventually("the standby serves again", async || idle.value("select pg_is_in_recovery()").await == "t").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
