@@ -124,6 +124,21 @@ async fn a_frozen_postgres_is_unresponsive_and_can_be_fenced() {
 }
 
 #[tokio::test]
+async fn a_stopped_postmaster_is_unresponsive_although_the_kept_backend_answers() {
+    let cluster = Cluster::new();
+    let member = cluster.leader(1, &[], 0).await;
+    let postmaster = member.postmaster().await;
+    assert!(matches!(member.instance.probe().await, PostgresSeen::Primary(_)));
+    postmaster.signal(Signal::STOP).unwrap();
+    let is_stopped = async || proc::Stat::read(postmaster.pid).filter(|stat| stat.state == 'T');
+    until("the postmaster has stopped", is_stopped).await;
+    let seen = member.instance.probe().await;
+    postmaster.signal(Signal::CONT).unwrap();
+    assert!(matches!(&seen, PostgresSeen::Unresponsive { why } if why.contains("stopped or blocked")), "{seen:?}");
+    assert!(matches!(member.instance.probe().await, PostgresSeen::Primary(_)));
+}
+
+#[tokio::test]
 async fn processes_that_outlive_a_killed_guard_are_fenced_by_the_next_guard() {
     fence_what_outlives_a_guard(Cluster::new()).await;
 }

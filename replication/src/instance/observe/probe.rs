@@ -11,7 +11,7 @@ use crate::instance::lifecycle::promote::promotion_of;
 use crate::instance::wal::end_of_wal::{self, WalSeen};
 use crate::instance::wal::timelines::{self, timeline_of_file};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
-use crate::proc::ProcessId;
+use crate::proc::{ProcessId, Stat};
 use crate::slowness::stretch;
 use pgstead_types::report::{PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen, StandbySeen};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
@@ -102,6 +102,14 @@ impl Instance {
                 unresponsive("the postmaster has exited and some of its processes are left".to_string())
             };
         };
+        // The kept backend answers without its postmaster. Short waits for the disk are normal, so one sight of it unblocked is enough.
+        let begun = Tick::now();
+        while is_blocked(postmaster) {
+            if Tick::now().since(begun) > stretch(PROBE_TIME_MAX) {
+                return unresponsive("the postmaster is stopped or blocked, and accepts no connection".to_string());
+            }
+            crate::slowness::pause(Duration::from_millis(5)).await;
+        }
         match tokio::time::timeout(stretch(PROBE_TIME_MAX), self.observe_postgres(postmaster)).await {
             Ok(Ok(seen)) => {
                 if let PostgresSeen::Standby(StandbySeen { receiver: Some(receiver), .. }) = &seen
@@ -173,6 +181,14 @@ impl Instance {
             primary_seen(&config, &applied, row, timeline, promotion)
         }
     }
+}
+
+/// True if the postmaster is stopped, or waits for a device, a lock or the logger's pipe. One that only lacks CPU time or free connections
+/// is not blocked. A test connection would cost a fork, and a line with `log_connections`.
+fn is_blocked(postmaster: ProcessId) -> bool {
+    let waits_in = pgstead_nofollow::read_to_string(format!("/proc/{}/wchan", postmaster.pid)).unwrap_or_default();
+    ["futex", "pipe_write"].into_iter().any(|name| waits_in.contains(name))
+        || Stat::read(postmaster.pid).is_some_and(|stat| matches!(stat.state, 'T' | 't' | 'D'))
 }
 
 /// The answers to [`STANDBY`] and to the statements of [`end_of_wal`], or `None` on a primary. Only a session's first probe needs a round
