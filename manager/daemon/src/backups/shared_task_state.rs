@@ -60,6 +60,8 @@ pub struct Round {
 /// A summary of the cluster's backups and WAL in the repository, as of the last listing.
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveSummary {
+    /// False until the first listing in this epoch and this run of the daemon. Nothing is known of backups before that.
+    pub is_listed: bool,
     pub restorable: Option<Restorable>,
     /// The end LSN of the newest backup, if the WAL is complete from there to the newest state.
     pub current: Option<Lsn>,
@@ -130,6 +132,7 @@ impl Keeper {
                 (catalog.restorable().pop(), catalog.current_start().map(|backup| backup.end.lsn));
             let gap = catalog.gap(window, WallTime::now().into());
             shared.send_modify(|summary| {
+                summary.is_listed = true;
                 (summary.restorable, summary.current, summary.gap) = (restorable, current, gap);
                 (summary.last_backup, summary.source) = newest.map(|backup| (backup.finished, backup.member)).unzip();
                 summary.unlogged_change = newest.and_then(|backup| backup.contents.unlogged_change.clone());

@@ -1,6 +1,6 @@
 //! Reports the state of backups to operators: in a node's report, as findings, and as the API's view of an archive.
 
-use super::shared_task_state::Keeper;
+use super::shared_task_state::{ArchiveSummary, Keeper};
 use super::state::Backups;
 use pgstead_api::view::{ArchiveView, BackupView};
 use pgstead_backups::{Backup, Catalog};
@@ -14,11 +14,22 @@ use std::time::Duration;
 const LATE_AFTER: Duration = Duration::from_secs(15);
 
 pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
-    let archives = backups.keepers().iter().map(|keeper| of_keeper(keeper, findings)).collect();
+    let archives = backups
+        .keepers()
+        .iter()
+        .filter(|keeper| has_news(&keeper.summary.borrow(), Tick::now().since(keeper.begun)))
+        .map(|keeper| of_keeper(keeper, findings))
+        .collect();
     findings.extend(backups.slot_findings.borrow().values().cloned());
     findings.extend(backups.handover_findings.borrow().values().cloned());
     let backups_ended = backups.nodes.ended.unrecorded(&backups.nodes.consensus.record());
     BackupsSeen { archives, backups_ended, ..backups.restores.report(findings) }
+}
+
+/// A new leader or a restarted daemon reports no archive before its first listing, unless that fails or is late. The archive would look
+/// empty.
+fn has_news(summary: &ArchiveSummary, age: Duration) -> bool {
+    summary.is_listed || summary.backup_failure.is_some() || age > LATE_AFTER
 }
 
 fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
@@ -48,6 +59,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             );
             tell(Finding::error(FindingCode::WalGap, text));
         }
+        None if !summary.is_listed => {}
         None => tell(Finding::warning(
             FindingCode::NoBackupYet,
             format!("no complete backup is known in repository {name}; one starts automatically"),
@@ -183,5 +195,19 @@ pub fn archive_view(record: &Record, cluster: ClusterId, repository: &str, catal
         damaged: catalog.damaged(),
         verified_at: catalog.verified.as_ref().map(|verified| verified.at.to_string()),
         stored_bytes: catalog.size().0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_is_not_reported_as_empty_before_its_first_listing() {
+        let (unlisted, soon) = (ArchiveSummary::default, Duration::from_secs(1));
+        assert!(!has_news(&unlisted(), soon));
+        assert!(has_news(&ArchiveSummary { is_listed: true, ..unlisted() }, soon));
+        assert!(has_news(&ArchiveSummary { backup_failure: Some("refused".into()), ..unlisted() }, soon));
+        assert!(has_news(&unlisted(), LATE_AFTER + soon));
     }
 }
