@@ -1,6 +1,7 @@
 //! Connects the daemon's services with each other, and starts their tasks. `node::run` decides the order.
 
 use super::prepare_host::LocalHost;
+use super::waits;
 use crate::admin_requests::in_progress::forks::Forks;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::audit::Audit;
@@ -45,9 +46,8 @@ use crate::workers::fan_out::FanOut;
 use crate::workers::pass_requests;
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_core::Policy;
+use pgstead_types::lease::LeaseTimes;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -81,23 +81,13 @@ pub fn start_controller(
     let (raft, raft_closed) = mpsc::unbounded_channel();
     let exited = ExitedDaemons::default();
     tasks::spawn(raft_leader_death::run(consensus.clone(), raft_closed, exited.clone(), peers.clone(), stop.clone()));
-    let handle = controller::start(consensus.clone(), policy(host), peers, reports_closed, exited, stop.clone());
+    let record = consensus.record();
+    // A node that has just joined has no record yet, but its own file may name the lease.
+    let own = LeaseTimes::of_ms(host.config.timing.lease_ms);
+    waits::announce(&host.config.timing, record.deployment.as_ref().map_or(own, |_| crate::lease::times(&record)));
+    let policy = waits::policy(&host.config.timing);
+    let handle = controller::start(consensus.clone(), policy, peers, reports_closed, exited, stop.clone());
     (handle, server::CloseListeners { reports, raft })
-}
-
-fn policy(host: &LocalHost) -> Policy {
-    let timing = &host.config.timing;
-    let policy = Policy {
-        suspicion: Duration::from_millis(timing.suspicion_ms()),
-        home_after: timing.home_after(),
-        ..Policy::default()
-    };
-    if std::env::var_os("PGSTEAD_TEST_SHORT_WAITS").is_none() {
-        return policy;
-    }
-    // For tests that would only sit these waits out. The order of the timeouts stays, and no safety rule depends on their lengths.
-    let seconds = Duration::from_secs;
-    Policy { shrink_after: seconds(11), cascade_after: seconds(3), cascade_pause: seconds(5), ..policy }
 }
 
 /// A random number that identifies this run of the daemon in its reports.
@@ -207,7 +197,7 @@ impl<'a> Services<'a> {
             peers: self.peers.clone(),
             ca_dates: Default::default(),
             revision,
-            policy: policy(self.host),
+            policy: waits::policy(&self.host.config.timing),
             instances: self.instances.clone(),
             storage: self.storage.clone(),
             admissions: Default::default(),

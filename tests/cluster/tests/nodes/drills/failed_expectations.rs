@@ -18,13 +18,11 @@ fn misses(bed: &Bed, measures: &[&str]) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_timeout_of_twenty_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
+async fn a_timeout_of_seven_seconds_fails_the_drill_and_the_application() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
-    // Make the failover take longer than the 5 s that the drill `host-frozen` allows: a silent node is suspected only after 20 s. The Raft
-    // election is made equally slow, because a new controller does not apply that timeout to a node that never reported to it. The frozen
-    // leader is then replaced only when its standbys have lost contact with it.
+    // Make the failover take longer than the 5 s that the drill `host-frozen` allows: a silent node is suspected only after 7 s.
     let file = bed.drill_file(
-        "[timing]\nsuspicion_ms = 20000\nraft_election_ms_min = 20000\nraft_election_ms_max = 21000\n\
+        "[timing]\nsuspicion_ms = 7000\n\
          [[fault]]\ndo = 'freeze-host'\n[expect]\nwrite_gap = '5s'\nclient_gap = '5s'\nerrors = 1\nrecovery = '1ms'",
     )?;
     // The drill's `--command` plays an application that fails as soon as its connection reaches a different server than the first time.
