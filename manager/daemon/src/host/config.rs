@@ -11,7 +11,6 @@ use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
 use pgstead_types::io_limits::IoRate;
-use pgstead_types::lease::LEASE_MS_MAX;
 use pgstead_types::spec::check_name;
 use pgstead_types::storage::CLASS_DEFAULT;
 use pgstead_types::timing::TimingConfig;
@@ -452,10 +451,9 @@ impl NodeConfig {
         // The least `suspicion_ms` depends on the other keys, so they come first.
         TimingConfig { suspicion_ms: None, ..self.timing }.check()?;
         let (ms, least) = (self.timing.suspicion_ms(), (3 * self.timing.heartbeat_ms).max(1000));
-        if !(least..=LEASE_MS_MAX).contains(&ms) {
+        if ms < least {
             return Err(format!(
-                "timing: suspicion_ms is {ms}; expected {least} to {LEASE_MS_MAX}. The minimum is three times heartbeat_ms, and never \
-                 below 1000"
+                "timing: suspicion_ms is {ms}; expected at least {least}. The minimum is three times heartbeat_ms, and never below 1000"
             ));
         }
         Ok(())
@@ -564,10 +562,10 @@ mod tests {
     fn unknown_keys_and_wrong_units_are_refused_by_name() {
         assert!(load("zonne = \"a\"\n").unwrap_err().contains("zonne"));
         assert!(load("[timing]\nheartbeat_ms = \"1s\"\n").unwrap_err().contains("heartbeat_ms"));
-        for (ms, is_valid) in [(1000, false), (1500, true), (600_000, true), (99_999_999_999_999_u64, false)] {
+        for (ms, is_valid) in [(1000, false), (1500, true), (3_600_000, true)] {
             let refusal = load(&format!("[timing]\nsuspicion_ms = {ms}\n")).err();
             assert_eq!(refusal.is_none(), is_valid, "{ms}");
-            assert!(refusal.is_none_or(|why| why.contains("expected 1500 to 600000")), "{ms}");
+            assert!(refusal.is_none_or(|why| why.contains("expected at least 1500")), "{ms}");
         }
         assert!(load("[timing]\nheartbeat_ms = 600\nsuspicion_ms = 1600\n").unwrap_err().contains("suspicion_ms"));
         assert_eq!(load("[timing]\nheartbeat_ms = 600\n").unwrap().timing.suspicion_ms(), 1800);
