@@ -87,6 +87,15 @@ fn a_leader_that_its_standbys_cannot_reach_is_replaced_after_a_while() {
     assert_eq!(begins(&world.decide()), Some(EpochReason::CutFromStandbys));
 }
 
+#[test]
+fn an_unresponsive_leader_that_no_standby_hears_gets_a_longer_suspicion() {
+    let hangs = pgstead_types::report::PostgresSeen::Unresponsive { why: "no answer".into() };
+    let mut world = three().disconnected("b").disconnected("c").report("a", |report| report.postgres = hangs);
+    world.policy.suspicion = Duration::from_secs(30);
+    assert_eq!(begins(&world.decide()), None);
+    assert_eq!(begins(&world.later(Duration::from_secs(29)).decide()), Some(EpochReason::PostgresEnded));
+}
+
 /// The controller has seen this state for 2 s, in which every node has reported again.
 fn lasting(mut world: World) -> World {
     world.decide();
