@@ -84,7 +84,8 @@ impl Segment {
             if buffer.is_empty() {
                 break;
             }
-            let newline = buffer.iter().position(|byte| *byte == b'\n');
+            // `contains` compares many bytes at once. Most buffers of an audited statement have no newline.
+            let newline = if buffer.contains(&b'\n') { buffer.iter().position(|byte| *byte == b'\n') } else { None };
             let used = newline.map_or(buffer.len(), |at| at + 1);
             line.extend_from_slice(&buffer[..used.min(LINE_BYTES_MAX - line.len())]);
             reader.consume(used);
@@ -119,6 +120,10 @@ impl Segment {
             let from = start.saturating_sub(LOOK_BACK_BYTES);
             let mut block = vec![0; (end - from) as usize];
             self.file.read_exact_at(&mut block, from)?;
+            if !block.contains(&b'\n') {
+                end = start;
+                continue;
+            }
             for at in ((start - from) as usize..block.len()).rev().filter(|at| block[*at] == b'\n') {
                 earliest = from + at as u64 + 1;
                 let is_wait = log_lines::ends_with_wal_wait(&block[..=at]);
