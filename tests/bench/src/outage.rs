@@ -266,7 +266,8 @@ async fn inject(bed: &mut Testbed, fault: Fault, load: Load, first_id: i64) -> a
     Ok(None)
 }
 
-/// Waits until another node than `old` leads. It asks the API only while the clients write, because nobody polls the pair in its pause.
+/// Waits until a node other than `old` has the primary. The benchmark asks the API only while commits succeed. Requests during the pause
+/// would take CPU time from the promotion, and the reference pair has no such load.
 async fn wait_for_writes_elsewhere(bed: &Testbed, writers: &Writers, old: usize) -> anyhow::Result<()> {
     let has_moved = async || {
         let since = Tick::now();
