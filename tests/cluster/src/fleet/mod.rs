@@ -34,7 +34,14 @@ const ZONES: usize = 3;
 /// No process opens these ports, because every member is simulated and gateways have only the shared port.
 const MEMBER_PORTS: &str = "8000-19999";
 const PATIENCE: Duration = Duration::from_secs(300);
+/// Each broadcast costs a message to every worker, and joins at the same time share one.
+const JOINS_AT_ONCE: usize = 8;
+/// Placements at the same time choose the same nodes, so more would load the nodes unevenly.
 const CREATIONS_AT_ONCE: usize = 4;
+/// The initdb of this many new clusters ends together, so that their leaders share writes of the log and broadcasts. With many more,
+/// the first of them would wait long enough to cause events.
+const STARTS_AT_ONCE: usize = 100;
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Conditions about all clusters are too costly for the usual polling.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -102,10 +109,16 @@ impl Fleet {
 
     /// Joins more workers, and waits until the controller has heard them.
     pub async fn join(&mut self, count: usize) -> anyhow::Result<()> {
-        let client = self.client().await?;
-        for index in self.identities.len()..self.identities.len() + count {
-            let identity = Identity::join(&client, index, &format!("z{}", index % ZONES), self.keepers[0].port).await;
-            self.identities.push(Arc::new(identity.with_context(|| format!("worker {index} cannot join"))?));
+        let client = &self.client().await?;
+        let (first, port) = (self.identities.len(), self.keepers[0].port);
+        let join = |index: usize| async move {
+            let identity = Identity::join(client, index, &format!("z{}", index % ZONES), port).await;
+            identity.with_context(|| format!("worker {index} cannot join"))
+        };
+        let mut joined = stream::iter(first..first + count).map(join).buffered(JOINS_AT_ONCE);
+        while let Some(identity) = joined.try_next().await? {
+            let index = self.identities.len();
+            self.identities.push(Arc::new(identity));
             self.world().wakers.push(Arc::default());
             self.start_worker(index);
         }
@@ -133,16 +146,25 @@ impl Fleet {
         self.running.keys().copied().filter(|index| index % ZONES == voter % ZONES).collect()
     }
 
-    /// Creates the clusters `c0`, `c1` and so on, with three members each.
+    /// Creates the clusters `c0`, `c1` and so on, with three members each, and waits until they take writes.
     pub async fn create(&mut self, numbers: Range<usize>) -> anyhow::Result<()> {
         let client = &self.client().await?;
-        self.clusters += numbers.len();
-        let create = |number| async move {
+        let create = |number: usize| async move {
             let mut spec = ClusterSpec { members: 3, ..ClusterSpec::named(&format!("c{number}")) };
             (spec.gateway.own_ports, spec.gateway.shared_port) = (false, true);
             client.create_cluster(&spec).await.map(drop).with_context(|| format!("c{number} cannot be created"))
         };
-        stream::iter(numbers).map(create).buffer_unordered(CREATIONS_AT_ONCE).try_collect().await
+        for first in numbers.clone().step_by(STARTS_AT_ONCE) {
+            let batch = first..numbers.end.min(first + STARTS_AT_ONCE);
+            self.clusters += batch.len();
+            self.world().holds.initdb = true;
+            let created = stream::iter(batch).map(create).buffer_unordered(CREATIONS_AT_ONCE).try_collect::<()>().await;
+            // The nodes notice this at their next heartbeat. Waking them all would put their heartbeats in step.
+            self.world().holds.initdb = false;
+            created?;
+            self.wait_until_serving().await?;
+        }
+        Ok(())
     }
 
     pub fn set_writing(&self, is_writing: bool) {
@@ -152,7 +174,7 @@ impl Fleet {
     /// Keeps all copies of members from ending, or lets them end.
     pub fn hold_copies(&self, holds: bool) {
         let mut world = self.world();
-        world.holds_copies = holds;
+        world.holds.copies = holds;
         world.wake(&Vec::from_iter(self.running.keys().copied()));
     }
 
@@ -174,12 +196,22 @@ impl Fleet {
         counts
     }
 
-    /// Waits until every cluster takes writes.
+    /// Waits until every cluster takes writes, and prints the progress of a long wait.
     pub async fn wait_until_serving(&self) -> anyhow::Result<()> {
+        let (before, begun) = (self.counts(), Tick::now());
+        let mut printed_at = begun;
         self.wait_for("all clusters take writes", |world| {
-            // Counting on after the first cluster that does not serve would slow the failovers down.
-            let serving = world.clusters.values().map_while(postgres::Members::serving_node).count();
-            if serving == self.clusters { Ok(()) } else { Err(format!("{serving} or more of {} do", self.clusters)) }
+            let serving = world.clusters.values().filter_map(postgres::Members::serving_node).count();
+            if serving == self.clusters {
+                return Ok(());
+            }
+            let (progress, now) = (world.describe_progress(before, self.running.len()), Tick::now());
+            let seen = format!("{serving} of {} clusters take writes; {progress}", self.clusters);
+            if now.since(printed_at) >= PROGRESS_EVERY {
+                printed_at = now;
+                eprintln!("  (after {:.0} s: {seen})", now.since(begun).as_secs_f64());
+            }
+            Err(seen)
         })
         .await
     }
@@ -196,13 +228,13 @@ impl Fleet {
 
     /// The newest Raft term in which a report was accepted.
     pub fn term(&self) -> u64 {
-        self.world().heard_in.values().copied().max().unwrap_or(0)
+        self.world().heard_in.values().map(|(term, _)| *term).max().unwrap_or(0)
     }
 
     /// Waits until a controller of a later Raft term than `term` has a report of every running worker.
     pub async fn wait_until_heard(&self, term: u64) -> anyhow::Result<()> {
         self.wait_for("the controller has heard all workers", |world| {
-            let heard = world.heard_in.values().filter(|heard_in| **heard_in > term).count();
+            let heard = world.heard_in.values().filter(|(heard_in, _)| *heard_in > term).count();
             if heard == self.running.len() { Ok(()) } else { Err(format!("{heard} of {}", self.running.len())) }
         })
         .await
@@ -241,8 +273,9 @@ impl Fleet {
             let spread = |(cluster, before)| {
                 let confirmed = world.confirmations.get(cluster).copied();
                 let (confirmed_at, leader) = confirmed.filter(|_| confirmed != before)?;
-                let arrivals = Vec::from_iter(world.arrivals.as_ref()?.of_leader.get(&leader)?.values().copied());
-                (arrivals.len() == self.running.len()).then_some(RouteSpread { leader, confirmed_at, arrivals })
+                let arrived = world.arrivals.as_ref()?.of_leader.get(&leader);
+                let arrived = arrived.filter(|arrived| arrived.len() == self.running.len())?;
+                Some(RouteSpread { leader, confirmed_at, arrivals: arrived.values().copied().collect() })
             };
             let all: Option<_> = led.iter().map(|(cluster, before)| spread((cluster, *before))).collect();
             all.ok_or_else(|| "some routes are missing".to_string())
@@ -252,7 +285,7 @@ impl Fleet {
         spreads
     }
 
-    async fn wait_for<T>(&self, what: &str, holds: impl Fn(&World) -> Result<T, String>) -> anyhow::Result<T> {
+    async fn wait_for<T>(&self, what: &str, mut holds: impl FnMut(&World) -> Result<T, String>) -> anyhow::Result<T> {
         let look = async || {
             tokio::time::sleep(LOOK_EVERY).await;
             let world = self.world();
@@ -261,9 +294,10 @@ impl Fleet {
         match until(PATIENCE, look).await {
             Ok(outcome) => outcome.map_err(anyhow::Error::msg),
             Err((passed, seen)) => {
-                let status = self.bed.pgstead(&["status"]).await?;
+                let in_vain = format!("waited {passed:?} in vain until {what}; last seen: {seen}");
+                let status = self.bed.pgstead(&["status"]).await.with_context(|| in_vain.clone())?;
                 let status = Vec::from_iter(status.stdout.lines().chain(status.stderr.lines()).take(60)).join("\n");
-                bail!("waited {passed:?} in vain until {what}; last seen: {seen}\n{status}")
+                bail!("{in_vain}\n{status}")
             }
         }
     }

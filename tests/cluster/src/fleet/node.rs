@@ -1,7 +1,8 @@
 //! One run of a simulated worker's daemon. It follows a keeper's stream, runs the real agent for its members, reports to the controller,
 //! and renews its lease. The intervals and time limits are those of the real daemon.
 //!
-//! A thousand nodes share one processor. So a node writes a plain heartbeat by itself when the encoder would find nothing else to send.
+//! A thousand nodes share one processor. So a node writes a plain heartbeat by itself when the encoder would find nothing else to send,
+//! and asks the agent about a steady member only when its cluster has changed.
 
 use super::connection::{Connection, Identity, Keeper};
 use super::host;
@@ -11,13 +12,13 @@ use anyhow::{Context, ensure};
 use http_body_util::BodyExt;
 use pgstead_agent::lease::leads_under_lease;
 use pgstead_types::lease::{LeaseGrant, LeaseTimes};
-use pgstead_types::record::excerpt::{self, ControllerSeen, FrameKind, FrameReader, Mark, OwnChange, Subscription};
+use pgstead_types::record::excerpt::{self, ControllerSeen, FrameKind, FrameReader, OwnChange, Subscription};
 use pgstead_types::record::{FORM, Record};
 use pgstead_types::report::update::{ReportEncoder, UPDATE_PATH, awaits_positions, calc_gauge_pause};
 use pgstead_types::report::{LeaseSeen, MemberReport, NodeReport};
 use pgstead_types::resources::NodeUsage;
 use pgstead_types::trust::seen::TrustSeen;
-use pgstead_types::{Tick, WallTime};
+use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -53,6 +54,8 @@ pub(super) struct Daemon {
 struct State {
     /// Only the own part of the excerpt.
     record: Record,
+    /// The node's members, in the record's order.
+    held: Vec<Held>,
     node_count: usize,
     controller: ControllerSeen,
     encoder: ReportEncoder,
@@ -77,7 +80,30 @@ struct State {
     calm_until: Option<Tick>,
 }
 
+#[derive(Clone, Copy)]
+struct Held {
+    cluster: ClusterId,
+    member: MemberId,
+    needs_lease: bool,
+    /// The count of the cluster's changes at which the agent had no action, and no decision waited for the member's positions.
+    steady_at: Option<u64>,
+}
+
 impl State {
+    fn apply_own(&mut self, own: &OwnChange, me: NodeId) {
+        self.record.apply_own(own);
+        let held = self.record.held_on(me).map(|(cluster, member)| {
+            let known = self.held.iter().find(|held| held.member == member.id && held.cluster == cluster.id);
+            known.copied().filter(|_| !own.part.clusters.contains_key(&cluster.id)).unwrap_or_else(|| Held {
+                cluster: cluster.id,
+                member: member.id,
+                needs_lease: leads_under_lease(cluster, member.id).is_some(),
+                steady_at: None,
+            })
+        });
+        self.held = held.collect();
+    }
+
     fn asks_for_lease(&mut self, now: Tick) -> bool {
         let is_due = self.lease_asked_at.is_none_or(|at| now.since(at) >= LeaseTimes::default().renew_after());
         if is_due && self.leads {
@@ -181,7 +207,7 @@ impl Daemon {
                         }
                     }
                     FrameKind::Own => own = Some(serde_json::from_slice(payload)?),
-                    FrameKind::Mark => self.apply(own.take(), serde_json::from_slice(payload)?),
+                    FrameKind::Mark => self.apply(own.take(), payload)?,
                 }
             }
             if lock(&self.state).controller.node != Some(keeper.node) {
@@ -192,8 +218,9 @@ impl Daemon {
         }
     }
 
-    fn apply(&self, own: Option<OwnChange>, mark: Mark) {
+    fn apply(&self, own: Option<OwnChange>, mark: &[u8]) -> anyhow::Result<()> {
         let (mut state, mut world) = (lock(&self.state), lock(&self.world));
+        let mark = world.parse_mark(mark)?;
         if mark.revision > world.counts.revision {
             (world.counts.revision, world.changed_at) = (mark.revision, Tick::now());
         }
@@ -207,9 +234,11 @@ impl Daemon {
         if mark.controller.node.is_some() && mark.controller.term > world.controller.term {
             world.controller = mark.controller.clone();
         }
-        state.controller = mark.controller;
-        let Some(own) = own else { return };
-        state.record.apply_own(&own);
+        if state.controller != mark.controller {
+            state.controller = mark.controller.clone();
+        }
+        let Some(own) = own else { return Ok(()) };
+        state.apply_own(&own, self.identity.node);
         for event in own.part.events.iter().filter(|event| event.kind == "leader_confirmed") {
             let cluster = event.cluster.and_then(|id| state.record.clusters.get(&id));
             let Some((id, leader)) = cluster.and_then(|held| Some((held.id, held.leadership.leader()?))) else {
@@ -221,6 +250,7 @@ impl Daemon {
             }
         }
         self.wake.notify_one();
+        Ok(())
     }
 
     async fn keep_reporting(self: &Arc<Self>) -> Infallible {
@@ -241,8 +271,12 @@ impl Daemon {
     async fn report(self: &Arc<Self>, held: &mut Option<Link>, tasks: &mut JoinSet<()>) -> anyhow::Result<()> {
         lock(&self.state).keep_lease(&self.world, Tick::now());
         let heartbeat = self.try_heartbeat();
-        let members = if heartbeat.is_some() { Vec::new() } else { self.run_agents() };
         let controller = lock(&self.state).controller.node;
+        let is_linked = held.as_ref().zip(controller).is_some_and(|(link, to)| link.connection.is_open_to(to));
+        // The agents also work while no report can be sent.
+        if heartbeat.is_none() && !is_linked {
+            self.run_agents(None);
+        }
         let to =
             self.keepers.iter().find(|keeper| Some(keeper.node) == controller).context("no controller is known")?;
         let mut link = match held.take().filter(|link| link.connection.is_open_to(to.node)) {
@@ -258,7 +292,8 @@ impl Daemon {
             link.stream = Some(stream);
             tasks.spawn(reader);
         }
-        let (link, message) = (held.insert(link).clone(), heartbeat.map_or_else(|| self.encode(members), Ok)?);
+        let (link, message) =
+            (held.insert(link).clone(), heartbeat.map_or_else(|| self.encode(self.observe_members()), Ok)?);
         if !message.asks_for_lease {
             return self.deliver(link, message).await;
         }
@@ -290,7 +325,7 @@ impl Daemon {
             state.encoder.on_accepted(message.sequence);
             state.accepted = state.accepted.max(message.sequence);
         }
-        lock(&self.world).heard_in.insert(self.index, message.term);
+        lock(&self.world).heard_in.insert(self.index, (message.term, Tick::now()));
         if message.asks_for_lease {
             let grant = grant.context("no lease is granted")?;
             state.granted = Some((message.made_at + Duration::from_millis(grant.lease_ms), grant.revision));
@@ -331,38 +366,48 @@ impl Daemon {
         })
     }
 
-    /// Brings each member in line with the record, and returns the members' reports.
-    fn run_agents(&self) -> Vec<MemberReport> {
+    fn observe_members(&self) -> Vec<MemberReport> {
+        let mut reports = Vec::with_capacity(lock(&self.state).held.len());
+        self.run_agents(Some(&mut reports));
+        reports
+    }
+
+    /// Brings each member in line with the record, and adds the members' reports to `reports`.
+    fn run_agents(&self, mut reports: Option<&mut Vec<MemberReport>>) {
         let (mut state, mut world, now) = (lock(&self.state), lock(&self.world), Tick::now());
-        let (state, me) = (&mut *state, self.identity.node);
-        let holds_copies = world.holds_copies;
+        let (state, holds) = (&mut *state, world.holds);
         let writes = world.is_writing && now.since(state.written_at) >= HEARTBEAT / 2;
         if writes {
             (state.written_at, state.written_bytes) = (now, state.written_bytes + WRITE_BYTES);
         }
-        let (mut reports, mut leads) = (Vec::new(), false);
-        for (cluster, member) in state.record.held_on(me) {
-            let members = world.clusters.entry(cluster.id).or_default();
-            let changed = members.run_agent(self.index, cluster, member.id, holds_copies);
-            if writes {
-                members.write(member.id, WRITE_BYTES);
+        for held in &mut state.held {
+            let members = world.clusters.entry(held.cluster).or_default();
+            let mut changed = Ok(Vec::new());
+            if held.steady_at != Some(members.changes())
+                && let Some(cluster) = state.record.clusters.get(&held.cluster)
+            {
+                changed = members.run_agent(self.index, cluster, held.member, holds);
+                let is_steady = members.report(held.member).is_some_and(|seen| !awaits_positions(Some(cluster), seen));
+                held.steady_at = is_steady.then_some(members.changes());
             }
-            let lease_end = leads_under_lease(cluster, member.id).map(|_| state.lease_end);
-            leads |= lease_end.is_some();
-            let lease = lease_end.flatten().map(|end| LeaseSeen { remaining_ms: end.since(now).as_millis() as u64 });
-            let (session, trust_serial) = (self.session, u64::from(u32::MAX));
-            let seen = members.report(member.id).cloned();
-            reports.extend(seen.map(|seen| MemberReport { lease, session, trust_serial, ..seen }));
+            if writes {
+                members.write(held.member, WRITE_BYTES);
+            }
+            if let (Some(reports), Some(seen)) = (&mut reports, members.report(held.member)) {
+                let lease_end = state.lease_end.filter(|_| held.needs_lease);
+                let lease = lease_end.map(|end| LeaseSeen { remaining_ms: end.since(now).as_millis() as u64 });
+                let (session, trust_serial) = (self.session, u64::from(u32::MAX));
+                reports.push(MemberReport { lease, session, trust_serial, ..seen.clone() });
+            }
             match changed {
                 Ok(nodes) => world.wake(&Vec::from_iter(nodes.into_iter().filter(|node| *node != self.index))),
                 Err(why) => _ = world.failure.get_or_insert(why.to_string()),
             }
         }
-        state.leads = leads;
-        if !leads {
+        state.leads = state.held.iter().any(|held| held.needs_lease);
+        if !state.leads {
             (state.lease_end, state.granted) = (None, None);
         }
-        reports
     }
 
     fn encode(&self, members: Vec<MemberReport>) -> anyhow::Result<Message> {
@@ -378,8 +423,9 @@ impl Daemon {
             state.pool_checked_at = Some(now);
         }
         let asks_for_lease = state.asks_for_lease(now);
-        let cluster_of = |seen: &MemberReport| state.record.clusters.get(&seen.cluster);
-        let is_awaited = members.iter().any(|seen| awaits_positions(cluster_of(seen), seen));
+        let awaits =
+            |seen: &MemberReport| state.held.iter().any(|held| held.member == seen.member && held.steady_at.is_none());
+        let is_awaited = members.iter().any(awaits);
         state.sequence += 1;
         let (pause, serial) = (calc_gauge_pause(members.len()), u64::from(u32::MAX));
         let report = NodeReport {
@@ -408,7 +454,7 @@ impl Daemon {
             addresses: Default::default(),
             hooks: Default::default(),
         };
-        let update = state.encoder.encode(report, now, pause, |seen| awaits_positions(cluster_of(seen), seen));
+        let update = state.encoder.encode(report, now, pause, awaits);
         if update.is_whole() || is_due(Some(state.gauges_sent_at), pause) {
             state.gauges_sent_at = now;
         }

@@ -21,28 +21,60 @@ struct Instance {
     end_of_wal: Position,
 }
 
+/// The steps that do not end for now.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Holds {
+    pub copies: bool,
+    pub initdb: bool,
+}
+
+impl Holds {
+    fn delays(self, action: &Action) -> bool {
+        (self.copies && matches!(action, Action::Clone { .. }))
+            || (self.initdb && matches!(action, Action::InitDatabase { .. }))
+    }
+}
+
 /// The members of one cluster.
 #[derive(Default)]
-pub(super) struct Members(BTreeMap<MemberId, Instance>);
+pub(super) struct Members {
+    instances: BTreeMap<MemberId, Instance>,
+    /// Counts the changes other than of WAL positions.
+    changes: u64,
+    serving_node: Option<usize>,
+}
 
 impl Members {
     pub fn report(&self, member: MemberId) -> Option<&MemberReport> {
-        self.0.get(&member).map(|instance| &instance.seen)
+        self.instances.get(&member).map(|instance| &instance.seen)
+    }
+
+    pub fn changes(&self) -> u64 {
+        self.changes
     }
 
     /// The node whose primary admits clients, and has enough standbys to acknowledge their commits.
     pub fn serving_node(&self) -> Option<usize> {
+        self.serving_node
+    }
+
+    fn calc_serving_node(&self) -> Option<usize> {
         let serves = |primary: &PrimarySeen| {
             let needed = primary.sync_set.as_ref().map(|set| usize::from(set.needed));
             primary.access == ClientAccess::Open && needed.is_some_and(|needed| primary.senders.len() >= needed)
         };
-        self.0.values().find(|instance| instance.seen.as_primary().is_some_and(serves)).map(|instance| instance.node)
+        self.instances
+            .values()
+            .find(|instance| instance.seen.as_primary().is_some_and(serves))
+            .map(|instance| instance.node)
     }
 
     /// The source and the target node of each copy that has not ended.
     pub fn copies(&self) -> impl Iterator<Item = (usize, usize)> {
-        let empty =
-            self.0.values().filter(|instance| instance.seen.volume_present && instance.seen.identity().is_none());
+        let empty = self
+            .instances
+            .values()
+            .filter(|instance| instance.seen.volume_present && instance.seen.identity().is_none());
         empty.filter_map(move |instance| Some((self.serving_node()?, instance.node)))
     }
 
@@ -52,13 +84,13 @@ impl Members {
         node: usize,
         cluster: &ClusterRecord,
         member: MemberId,
-        holds_copies: bool,
+        holds: Holds,
     ) -> anyhow::Result<Vec<usize>> {
         let new = || Instance { node, seen: without_volume(cluster.id, member), end_of_wal: FIRST_POSITION };
-        self.0.entry(member).or_insert_with(new).seen.revision = cluster.revision;
+        self.instances.entry(member).or_insert_with(new).seen.revision = cluster.revision;
         for done in 0..ACTIONS_MAX {
-            let action = pgstead_agent::decide(cluster, member, &self.0[&member].seen).action;
-            let Some(action) = action.filter(|action| !(holds_copies && matches!(action, Action::Clone { .. }))) else {
+            let action = pgstead_agent::decide(cluster, member, &self.instances[&member].seen).action;
+            let Some(action) = action.filter(|action| !holds.delays(action)) else {
                 return Ok(if done == 0 { Vec::new() } else { self.nodes() });
             };
             self.execute(cluster, member, action)?;
@@ -69,7 +101,7 @@ impl Members {
 
     /// Ends the members on these nodes, as the death of their hosts does. Returns the nodes that notice it.
     pub fn kill(&mut self, nodes: &BTreeSet<usize>) -> Vec<usize> {
-        let lost = self.0.values_mut().filter(|instance| nodes.contains(&instance.node));
+        let lost = self.instances.values_mut().filter(|instance| nodes.contains(&instance.node));
         if lost.map(|instance| instance.seen.postgres = PostgresSeen::Down { clean: None }).count() == 0 {
             return Vec::new();
         }
@@ -79,28 +111,38 @@ impl Members {
 
     /// Commits this much WAL, if `member` is the primary.
     pub fn write(&mut self, member: MemberId, bytes: u64) {
-        let Some(instance) = self.0.get_mut(&member) else { return };
-        if let PostgresSeen::Primary(primary) = &mut instance.seen.postgres {
-            instance.end_of_wal.lsn.0 += bytes;
-            primary.flushed = instance.end_of_wal.lsn;
-            self.stream();
+        let Some(instance) = self.instances.get_mut(&member) else { return };
+        let PostgresSeen::Primary(primary) = &mut instance.seen.postgres else { return };
+        instance.end_of_wal.lsn.0 += bytes;
+        let end = instance.end_of_wal;
+        primary.flushed = end.lsn;
+        for sender in &mut primary.senders {
+            (sender.flushed, sender.replayed) = (Some(end.lsn), Some(end.lsn));
+        }
+        for instance in self.instances.values_mut() {
+            if let PostgresSeen::Standby(standby) = &mut instance.seen.postgres
+                && standby.receiver.is_some()
+                && standby.upstream.is_some_and(|of| of.leader == member)
+            {
+                (instance.end_of_wal, standby.position, standby.replayed) = (end, Some(end), end.lsn);
+            }
         }
     }
 
     fn nodes(&self) -> Vec<usize> {
-        self.0.values().map(|instance| instance.node).collect()
+        self.instances.values().map(|instance| instance.node).collect()
     }
 
-    /// Connects each standby whose upstream admits it, and gives it all WAL.
+    /// Connects each standby whose upstream admits it, and gives it all WAL. Every change but a write ends with this.
     fn stream(&mut self) {
-        let primaries: Vec<_> = (self.0.iter())
+        let primaries: Vec<_> = (self.instances.iter())
             .filter_map(|(id, instance)| {
                 let primary = instance.seen.as_primary()?;
                 Some((Upstream::of(*id, primary.epoch?), primary.admitted.clone(), instance.end_of_wal))
             })
             .collect();
         let mut senders: BTreeMap<MemberId, Vec<SenderSeen>> = BTreeMap::new();
-        for instance in self.0.values_mut() {
+        for instance in self.instances.values_mut() {
             let incarnation = instance.seen.incarnation();
             let (PostgresSeen::Standby(standby), Some(own)) = (&mut instance.seen.postgres, incarnation) else {
                 continue;
@@ -115,16 +157,20 @@ impl Members {
                 senders.entry(of.leader).or_default().push(sender);
             }
         }
-        for (id, instance) in &mut self.0 {
+        for (id, instance) in &mut self.instances {
             if let PostgresSeen::Primary(primary) = &mut instance.seen.postgres {
                 primary.senders = senders.remove(id).unwrap_or_default();
             }
         }
+        self.changes += 1;
+        self.serving_node = self.calc_serving_node();
     }
 
     fn execute(&mut self, cluster: &ClusterRecord, member: MemberId, action: Action) -> anyhow::Result<()> {
-        let source_end = cluster.leadership.leader().and_then(|id| self.0.get(&id)).map(|leader| leader.end_of_wal);
-        let Instance { seen, end_of_wal, .. } = self.0.get_mut(&member).expect("the caller has added the member");
+        let source_end =
+            cluster.leadership.leader().and_then(|id| self.instances.get(&id)).map(|leader| leader.end_of_wal);
+        let Instance { seen, end_of_wal, .. } =
+            self.instances.get_mut(&member).expect("the caller has added the member");
         match (action, &mut seen.postgres) {
             (Action::CreateVolume, _) => seen.volume_present = true,
             (Action::InitDatabase { incarnation }, _) => seen.data = data_of(cluster, incarnation),

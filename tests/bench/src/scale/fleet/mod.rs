@@ -79,7 +79,6 @@ pub async fn measure(nodes: usize, rounds: usize) -> anyhow::Result<()> {
     let begun = Tick::now();
     for first in (0..clusters).step_by(1000) {
         fleet.create(first..clusters.min(first + 1000)).await?;
-        fleet.wait_until_serving().await?;
         eprintln!("  ({} clusters after {:.0} s)", clusters.min(first + 1000), Tick::now().since(begun).as_secs_f64());
     }
     fleet.wait_until_workers_left_the_controller().await?;
