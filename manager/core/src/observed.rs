@@ -107,6 +107,20 @@ pub struct NodeSeen {
     pub ended_sessions: Vec<u64>,
 }
 
+impl NodeSeen {
+    /// Nodes usually list their members in the order of the ids. Each report that a search passes costs a cache miss.
+    fn report_of(&self, cluster: &ClusterRecord, member: MemberId) -> Option<&MemberReport> {
+        let all = &self.report.members;
+        let is_it = |report: &&MemberReport| report.member == member && report.cluster == cluster.id;
+        all.get(all.partition_point(|report| report.member < member)).filter(is_it).or_else(|| all.iter().find(is_it))
+    }
+
+    /// Whether the node's connection is open and its last report is recent.
+    pub fn is_reporting(&self, policy: &Policy, now: Tick) -> bool {
+        self.connection == Connection::Open && now.since(self.reported_at) < policy.suspicion
+    }
+}
+
 impl AsRef<NodeReport> for NodeSeen {
     fn as_ref(&self) -> &NodeReport {
         &self.report
@@ -292,6 +306,10 @@ impl Observed {
                 Presence::Doubtful { until }
             };
         };
+        self.presence_of(seen, policy)
+    }
+
+    fn presence_of(&self, seen: &NodeSeen, policy: &Policy) -> Presence {
         if let Connection::Closed { at } = seen.connection {
             let until = at + policy.disconnect_grace;
             return if self.now >= until { Presence::Gone } else { Presence::Doubtful { until } };
@@ -315,22 +333,15 @@ impl Observed {
 
     /// The last report of a member, however old. This also works for a departed member.
     pub(crate) fn last(&self, cluster: &ClusterRecord, member: MemberId) -> Option<&MemberReport> {
-        let node = cluster.held(member)?.node;
-        self.nodes
-            .get(&node)?
-            .report
-            .members
-            .iter()
-            .find(|report| report.member == member && report.cluster == cluster.id)
+        self.nodes.get(&cluster.held(member)?.node)?.report_of(cluster, member)
     }
 
     /// The report of a member, if its node is reachable now.
     pub(crate) fn fresh(&self, cluster: &ClusterRecord, member: MemberId, policy: &Policy) -> Option<&MemberReport> {
         let node = cluster.held(member)?.node;
-        match self.presence(node, policy) {
-            Presence::Fresh => self.last(cluster, member),
-            Presence::Doubtful { .. } | Presence::Gone | Presence::Silent { .. } => None,
-        }
+        let seen = self.nodes.get(&node)?;
+        let is_fresh = self.presence_of(seen, policy) == Presence::Fresh && self.silence_of(node).is_none();
+        if is_fresh { seen.report_of(cluster, member) } else { None }
     }
 
     /// The standbys in the zone or region of `leader` that `survive` keeps out of the sync set.

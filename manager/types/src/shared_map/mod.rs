@@ -21,12 +21,14 @@ const PAGE_ENTRIES_MAX: usize = 128;
 pub struct SharedMap<K, V> {
     /// Sorted. No page is empty.
     pages: Arc<Vec<Page<K, V>>>,
+    /// A lower bound for each page but the first. A search reads them instead of following a pointer to each page that it passes.
+    bounds: Option<Arc<Vec<K>>>,
     len: usize,
 }
 
 impl<K, V> SharedMap<K, V> {
     pub fn new() -> Self {
-        Self { pages: Arc::default(), len: 0 }
+        Self { pages: Arc::default(), bounds: None, len: 0 }
     }
     pub fn len(&self) -> usize {
         self.len
@@ -55,7 +57,7 @@ impl<K, V> SharedMap<K, V> {
 impl<K: Ord + Clone, V> SharedMap<K, V> {
     /// The page for `key`, and the slot in which the key is or belongs.
     fn locate(&self, key: &K) -> (usize, Result<usize, usize>) {
-        let page = self.pages.partition_point(|page| page[0].0 <= *key).saturating_sub(1);
+        let page = self.bounds.as_ref().map_or(0, |bounds| bounds.partition_point(|bound| bound <= key));
         (page, self.pages.get(page).map_or(Err(0), |page| page.binary_search_by(|(held, _)| held.cmp(key))))
     }
     pub fn get_shared(&self, key: &K) -> Option<&Arc<V>> {
@@ -86,6 +88,7 @@ impl<K: Ord + Clone, V> SharedMap<K, V> {
         self.len += 1;
         if entries.len() >= PAGE_ENTRIES_MAX {
             let upper = entries.split_off(PAGE_ENTRIES_MAX / 2);
+            Arc::make_mut(self.bounds.get_or_insert_default()).insert(page, upper[0].0.clone());
             pages.insert(page + 1, Arc::new(upper));
         }
         None
@@ -149,11 +152,17 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         let pages = Arc::make_mut(&mut self.pages);
         let (_, value) = Arc::make_mut(&mut pages[page]).remove(slot);
         self.len -= 1;
+        let count = pages.len();
         if pages[page].is_empty() {
             pages.remove(page);
         } else if page > 0 && pages[page - 1].len() + pages[page].len() < PAGE_ENTRIES_MAX / 2 {
             let merged = pages.remove(page);
             Arc::make_mut(&mut pages[page - 1]).extend(merged.iter().cloned());
+        }
+        if pages.len() < count
+            && let Some(bounds) = self.bounds.as_mut().filter(|bounds| !bounds.is_empty())
+        {
+            Arc::make_mut(bounds).remove(page.saturating_sub(1));
         }
         Some(Arc::unwrap_or_clone(value))
     }
@@ -193,7 +202,7 @@ impl<'a, K, V> IntoIterator for &'a SharedMap<K, V> {
 
 impl<K, V> Clone for SharedMap<K, V> {
     fn clone(&self) -> Self {
-        Self { pages: self.pages.clone(), len: self.len }
+        Self { pages: self.pages.clone(), bounds: self.bounds.clone(), len: self.len }
     }
 }
 

@@ -32,6 +32,18 @@ fn the_map_behaves_as_a_btree_map_and_names_exactly_the_changed_keys() {
 }
 
 #[test]
+fn keys_are_found_after_the_first_a_middle_the_last_or_every_page_has_gone() {
+    for gone in [0..300, 300..700, 700..1000, 0..1000] {
+        let mut map: SharedMap<u32, u32> = (0..1000).map(|key| (key, key)).collect();
+        let old = map.clone();
+        map.retain(|key, _| !gone.contains(key));
+        assert!((0..1000).all(|key| map.contains_key(&key) != gone.contains(&key) && old.contains_key(&key)));
+        map.extend(gone.rev().map(|key| (key, key)));
+        assert!(map.keys().copied().eq(0..1000) && (0..1000).all(|key| map.get(&key) == Some(&key)));
+    }
+}
+
+#[test]
 fn one_change_among_ten_thousand_copies_one_page() {
     let old: SharedMap<u32, u32> = (0..10_000).map(|key| (key, 0)).collect();
     let mut new = old.clone();
