@@ -26,6 +26,7 @@ use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ActionCheck, ClusterChange, Command, Deleted, MemberAction, NodeRecord, Record};
+use pgstead_types::report::MemberReport;
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -85,70 +86,7 @@ impl Backend for NodeBackend {
     }
 
     async fn observed(&self) -> Option<Observations> {
-        self.await_first_reports().await;
-        let view = self.controller.view()?;
-        let now = Tick::now();
-        let mut observations = Observations { at: WallTime::now(), ..Observations::default() };
-        observations.controller_age_ms =
-            u64::try_from(now.since(view.observed.elected).as_millis()).unwrap_or(u64::MAX);
-        let record = self.consensus.record();
-        let mut unreached = self.reachability.unreached();
-        let mut members = Vec::new();
-        for (node, seen) in &view.observed.nodes {
-            let silent = now.since(seen.reported_at);
-            let reports = seen.connection == Connection::Open && silent < self.policy.suspicion;
-            let age_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
-            let unreached = unreached.remove(node).filter(|_| reports);
-            if let (Some(why), Some(at)) = (&unreached, record.nodes.get(node)) {
-                observations.findings.push(one_way(at, why));
-            }
-            let reachable = reports && unreached.is_none();
-            let version = seen.report.version.clone();
-            observations.nodes.insert(*node, NodeSeen { reachable, silent_ms: Some(age_ms), unreached, version });
-            let shared =
-                view.observed.nodes.get_shared(node).into_iter().flat_map(|seen| SharedReport::all_of(seen.clone()));
-            members.extend(shared.map(|report| (report.member, MemberSeen { report, age_ms, reachable })));
-            if reports {
-                observations.addresses.insert(*node, seen.report.addresses.clone());
-            }
-            observations.findings.extend(seen.report.findings.iter().cloned());
-            observations.dns.extend(seen.report.dns.clone().map(|dns| (*node, dns)));
-            if let Some(storage) = &seen.report.storage {
-                observations.storage.insert(*node, storage.clone());
-            }
-        }
-        observations.members = members.into_iter().collect();
-        observations.findings.extend(view.findings.values().flatten().cloned());
-        let voters = self.consensus.membership().voters;
-        let reachable =
-            voters.iter().copied().filter(|id| observations.nodes.get(id).is_some_and(|seen| seen.reachable));
-        let witness = self.reachability.witness.observe(&record, &self.peers, &reachable.collect());
-        if let Some((id, seen, finding)) = witness {
-            observations.nodes.insert(id, seen);
-            observations.findings.extend(finding);
-        }
-        for node in raft_membership::not_voting(&record, &voters) {
-            let finding = match observations.nodes.get(&node).is_some_and(|seen| seen.reachable) {
-                true => record.node_or_witness(node).map(|node| raft_membership::catching_up(&node)),
-                false => record.nodes.get(&node).map(|node| raft_membership::absent(&record, node)),
-            };
-            observations.findings.extend(finding);
-        }
-        let found = [
-            crate::chores::findings(self, &record, &view.observed),
-            self.lines.findings(),
-            pgstead_core::replay_findings(&record),
-            pgstead_core::address_findings(&record, &view.observed, &self.policy),
-            record.webhook_findings(observations.at),
-            expiry::findings(&record.tokens, observations.at),
-            expiry::findings_in_projects(&record.tokens, observations.at, |id| record.clusters.contains_key(&id)),
-        ];
-        observations.findings.extend(found.into_iter().flatten());
-        let is_reachable = |node: NodeId| observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
-        observations.replaceable = self.replaceable(&record, &view.observed, &is_reachable);
-        observations.archives = status::reported(&record, &view.observed, now);
-        observations.archives.sort_by_key(|seen| seen.cluster);
-        Some(observations)
+        self.observe(|_| true).await
     }
 
     fn imports(&self) -> &dyn pgstead_api::imports::ImportService {
@@ -521,6 +459,77 @@ impl Backend for NodeBackend {
             (None, Some(_)) => Ok(()),
             (None, None) => Err("the Raft group has no leader that this node knows of".to_string()),
         }
+    }
+}
+
+impl NodeBackend {
+    /// The observations, with the reports of the wanted members only.
+    pub(crate) async fn observe(&self, is_wanted: fn(&MemberReport) -> bool) -> Option<Observations> {
+        self.await_first_reports().await;
+        let view = self.controller.view()?;
+        let now = Tick::now();
+        let mut observations = Observations { at: WallTime::now(), ..Observations::default() };
+        observations.controller_age_ms =
+            u64::try_from(now.since(view.observed.elected).as_millis()).unwrap_or(u64::MAX);
+        let record = self.consensus.record();
+        let mut unreached = self.reachability.unreached();
+        let mut members = Vec::new();
+        for (node, seen) in &view.observed.nodes {
+            let silent = now.since(seen.reported_at);
+            let reports = seen.connection == Connection::Open && silent < self.policy.suspicion;
+            let age_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
+            let unreached = unreached.remove(node).filter(|_| reports);
+            if let (Some(why), Some(at)) = (&unreached, record.nodes.get(node)) {
+                observations.findings.push(one_way(at, why));
+            }
+            let reachable = reports && unreached.is_none();
+            let version = seen.report.version.clone();
+            observations.nodes.insert(*node, NodeSeen { reachable, silent_ms: Some(age_ms), unreached, version });
+            let shared =
+                view.observed.nodes.get_shared(node).into_iter().flat_map(|seen| SharedReport::all_of(seen.clone()));
+            let shared = shared.filter(|report| is_wanted(report));
+            members.extend(shared.map(|report| (report.member, MemberSeen { report, age_ms, reachable })));
+            if reports {
+                observations.addresses.insert(*node, seen.report.addresses.clone());
+            }
+            observations.findings.extend(seen.report.findings.iter().cloned());
+            observations.dns.extend(seen.report.dns.clone().map(|dns| (*node, dns)));
+            if let Some(storage) = &seen.report.storage {
+                observations.storage.insert(*node, storage.clone());
+            }
+        }
+        observations.members = members.into_iter().collect();
+        observations.findings.extend(view.findings.values().flatten().cloned());
+        let voters = self.consensus.membership().voters;
+        let reachable =
+            voters.iter().copied().filter(|id| observations.nodes.get(id).is_some_and(|seen| seen.reachable));
+        let witness = self.reachability.witness.observe(&record, &self.peers, &reachable.collect());
+        if let Some((id, seen, finding)) = witness {
+            observations.nodes.insert(id, seen);
+            observations.findings.extend(finding);
+        }
+        for node in raft_membership::not_voting(&record, &voters) {
+            let finding = match observations.nodes.get(&node).is_some_and(|seen| seen.reachable) {
+                true => record.node_or_witness(node).map(|node| raft_membership::catching_up(&node)),
+                false => record.nodes.get(&node).map(|node| raft_membership::absent(&record, node)),
+            };
+            observations.findings.extend(finding);
+        }
+        let found = [
+            crate::chores::findings(self, &record, &view.observed),
+            self.lines.findings(),
+            pgstead_core::replay_findings(&record),
+            pgstead_core::address_findings(&record, &view.observed, &self.policy),
+            record.webhook_findings(observations.at),
+            expiry::findings(&record.tokens, observations.at),
+            expiry::findings_in_projects(&record.tokens, observations.at, |id| record.clusters.contains_key(&id)),
+        ];
+        observations.findings.extend(found.into_iter().flatten());
+        let is_reachable = |node: NodeId| observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
+        observations.replaceable = self.replaceable(&record, &view.observed, &is_reachable);
+        observations.archives = status::reported(&record, &view.observed, now);
+        observations.archives.sort_by_key(|seen| seen.cluster);
+        Some(observations)
     }
 }
 

@@ -89,10 +89,9 @@ impl NoticeMemory {
         notices.truncate(BATCH_MAX);
 
         // Decisions go first: wait while a cluster changes, or has no confirmed leader.
-        let clusters = || seen.record.clusters.values();
-        let revisions = clusters().fold(0_u64, |sum, cluster| sum.wrapping_add(cluster.revision));
+        let revisions = seen.record.clusters.values().fold(0_u64, |sum, cluster| sum.wrapping_add(cluster.revision));
         let is_busy = std::mem::replace(&mut self.cluster_revisions, revisions) != revisions
-            || clusters().any(|cluster| cluster.check_active().is_ok() && !cluster.has_stable_roles());
+            || seen.record.unsettled_clusters().any(|cluster| !cluster.has_stable_roles());
         if is_busy && !notices.is_empty() && now.since(*self.postponed_since.get_or_insert(now)) < POSTPONED_MAX {
             return Vec::new();
         }

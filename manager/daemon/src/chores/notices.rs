@@ -63,7 +63,8 @@ async fn look(backend: &NodeBackend, memory: &mut NoticeMemory) -> Option<Vec<No
     if raft.no_quorum.is_some() || !backend.record().has_format(CONSOLE) {
         return None;
     }
-    let observations = backend.observed().await?;
+    // Of the members' reports, `all_findings` reads only the findings.
+    let observations = backend.observe(|member| !member.findings.is_empty()).await?;
     let (record, view, me) = (backend.record(), backend.controller.view()?, backend.node());
     let world =
         World { record: &record, observed: Some(&observations), answering: me, controller: Some(me), raft: &raft };

@@ -7,7 +7,7 @@ use crate::network::lines::LineWatch;
 use crate::network::peers::Peers;
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
 use pgstead_core::{voters_to_survive, wanted_voters};
-use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
+use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::survival::Survive;
 use pgstead_types::{Finding, FindingCode, NodeId, Tick};
 use std::collections::BTreeSet;
@@ -63,15 +63,14 @@ pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
     finding.on_node(node.id)
 }
 
-/// The nodes that lead a cluster. `None` during a failover or switchover: the current controller already has the members' reports, and
+/// The voters that lead a cluster. `None` during a failover or switchover: the current controller already has the members' reports, and
 /// finishes sooner than another would.
-fn leading_nodes(record: &Record) -> Option<BTreeSet<NodeId>> {
-    let settled = |cluster: &ClusterRecord| {
-        cluster.has_stable_roles() && cluster.switchover.is_none() && !cluster.is_held_by_upgrade()
+fn leading_nodes(record: &Record, voters: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+    let leads = |node: &NodeId| {
+        let mut active = record.clusters_on(*node).filter(|(cluster, _)| cluster.check_active().is_ok());
+        active.any(|(cluster, _)| cluster.leader().is_some_and(|leader| leader.node == *node))
     };
-    let active = || record.clusters.values().filter(|cluster| cluster.check_active().is_ok());
-    let led = active().filter_map(|cluster| cluster.leader()).map(|leader| leader.node);
-    active().all(settled).then(|| led.collect())
+    record.unsettled_clusters().next().is_none().then(|| voters.iter().copied().filter(leads).collect())
 }
 
 pub async fn run(consensus: Consensus<TokioRuntime>, peers: Peers, lines: LineWatch, mut stop: watch::Receiver<bool>) {
@@ -143,7 +142,7 @@ pub async fn release_needed_vote(
 async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: &LineWatch) -> bool {
     let mut voters = consensus.membership().voters;
     voters.retain(|voter| !consensus.record().is_witness(*voter));
-    let Some(mut led) = leading_nodes(&consensus.record()) else { return false };
+    let Some(mut led) = leading_nodes(&consensus.record(), &voters) else { return false };
     // A host that is about to go down is a worse place than one that leads a cluster.
     let away =
         BTreeSet::from_iter(voters.iter().copied().filter(|voter| consensus.record().maintenance.is_away(*voter)));

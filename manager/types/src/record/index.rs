@@ -4,7 +4,7 @@
 //! last one, so the index cannot disagree with the record.
 
 use super::node_loads::{self, NodeLoad};
-use super::state::cluster::ClusterRecord;
+use super::state::cluster::{ClusterRecord, Lifecycle};
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::shared_map::SharedMap;
 use crate::survival::Survive;
@@ -29,6 +29,8 @@ pub(super) enum Key {
     Survives(Survive),
     /// The cluster replaces, was replaced by, follows or feeds another one.
     Paired,
+    /// The cluster is active, and changes its leader or is held by an upgrade.
+    Unsettled,
 }
 
 fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
@@ -48,6 +50,8 @@ fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
     if !cluster.spec.autoscale.is_off() || cluster.spec.volume_limit.is_some() {
         keys.insert(Key::Scales);
     }
+    let is_settled = cluster.has_stable_roles() && cluster.switchover.is_none() && !cluster.is_held_by_upgrade();
+    keys.extend((cluster.lifecycle == Lifecycle::Active && !is_settled).then_some(Key::Unsettled));
     keys
 }
 

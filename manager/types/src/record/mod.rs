@@ -319,6 +319,10 @@ impl Record {
     pub fn paired_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
         self.clusters_with(Key::Paired)
     }
+    /// The active clusters that lack stable roles, are in a switchover, or are held by an upgrade.
+    pub fn unsettled_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
+        self.clusters_with(Key::Unsettled)
+    }
     /// The address of all members of a cluster, without a login.
     pub fn address_of_members(&self, cluster: &ClusterRecord) -> ServerAddress {
         let nodes = cluster.members.values().filter_map(|member| self.nodes.get(&member.node));

@@ -69,6 +69,7 @@ pub(super) fn collect(world: &World<'_>, edges: &BTreeMap<NodeId, EdgeSeen>) -> 
 }
 
 /// All findings of the deployment, in no order. The controller makes its events from them.
+/// Its observations then lack the reports of members without findings.
 pub fn all_findings(world: &World<'_>, edges: &BTreeMap<NodeId, EdgeSeen>) -> Vec<Finding> {
     collect(world, edges).into_iter().map(|listed| listed.finding).collect()
 }

@@ -4,7 +4,7 @@ use super::directories;
 use super::handle::LineWatch;
 use super::line::{Line, PING_EVERY, Probed, Turn};
 use super::messages::{DIRECTORY, PING, PING_BYTES_MAX, Ping};
-use super::targets::{Span, lanes_for_elections, span, targets, targets_among_workers};
+use super::targets::{LastTargets, Span, lanes_for_elections, span, targets};
 use crate::network::calls::{CallError, Raw};
 use crate::network::peers::{Lane, PeerAddress, PeerError};
 use futures::StreamExt;
@@ -47,8 +47,9 @@ impl LineWatch {
     /// Keeps one task for each node to ping, and publishes the lines.
     async fn supervise(&self, published: &Notify) {
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<PeerAddress, (Span, AbortHandle)>::new());
+        let mut last = LastTargets::default();
         loop {
-            let (wanted, is_pinging) = self.publish();
+            let (wanted, is_pinging) = self.publish(&mut last);
             running.retain(|to, (span, task)| {
                 let stays = wanted.get(to) == Some(&*span);
                 if !stays {
@@ -70,11 +71,11 @@ impl LineWatch {
     }
 
     /// Returns the nodes to ping, and whether this host pings at all.
-    fn publish(&self) -> (BTreeMap<PeerAddress, Span>, bool) {
+    fn publish(&self, last: &mut LastTargets) -> (BTreeMap<PeerAddress, Span>, bool) {
         let (mut table, now) = (self.table(), Tick::now());
         let (newest, is_pinging) = (table.directories.newest().clone(), table.should_ping(now));
         let wanted = match is_pinging {
-            true if newest.directory.has_workers() => targets_among_workers(&newest.directory, table.me, &table.raft),
+            true if newest.directory.has_workers() => last.refresh(&newest.directory, table.me, &table.raft),
             true => targets(&newest.directory, table.me, &table.raft.voters),
             false => BTreeSet::new(),
         };

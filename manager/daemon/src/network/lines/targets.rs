@@ -1,8 +1,8 @@
 //! Decides whether a host pings at all, which nodes it pings, and which other connections it keeps open. Pure.
 
 use crate::network::peers::{Lane, PeerAddress};
-use pgstead_types::NodeId;
-use pgstead_types::network::directory::Directory;
+use pgstead_types::network::directory::{Directory, DirectoryKeepers, DirectoryNode};
+use pgstead_types::{NodeId, SharedMap};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Up to this many nodes, every host pings every node.
@@ -68,6 +68,24 @@ pub fn targets_among_workers(directory: &Directory, me: NodeId, raft: &RaftRole)
         chosen.extend(&directory.keepers.present);
     }
     addresses(directory, me, chosen)
+}
+
+/// The last result of [`targets_among_workers`] for one host. That function reads all nodes, and is needed after each change of the record.
+#[derive(Default)]
+pub struct LastTargets {
+    inputs: (SharedMap<NodeId, DirectoryNode>, DirectoryKeepers, RaftRole),
+    targets: BTreeSet<PeerAddress>,
+}
+
+impl LastTargets {
+    pub fn refresh(&mut self, directory: &Directory, me: NodeId, raft: &RaftRole) -> BTreeSet<PeerAddress> {
+        let inputs = (directory.nodes.clone(), directory.keepers.clone(), raft.clone());
+        if inputs != self.inputs {
+            self.targets = targets_among_workers(directory, me, raft);
+        }
+        self.inputs = inputs;
+        self.targets.clone()
+    }
 }
 
 fn addresses(directory: &Directory, me: NodeId, chosen: BTreeSet<NodeId>) -> BTreeSet<PeerAddress> {
