@@ -116,7 +116,9 @@ impl Run {
         let has_event = record
             .events
             .iter()
-            .any(|event| event.sequence >= first_event && event.by.as_ref() == Some(&self.context.by));
+            .rev()
+            .take_while(|event| event.sequence >= first_event)
+            .any(|event| event.by.as_ref() == Some(&self.context.by));
         let has_proposed = self.context.state().has_proposed;
         let kept = keepable(answer.status().as_u16(), &body);
         let is_kept = match self.recorded_key().map(|held| held.progress) {

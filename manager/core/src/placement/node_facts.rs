@@ -1,7 +1,7 @@
 //! The facts that placement takes from the nodes' last reports: reachability, storage, software and findings.
 
 use crate::assessments::missing_software;
-use crate::observed::{Connection, Observed};
+use crate::observed::{NodeSeen, Observed};
 use crate::timeouts::Policy;
 use pgstead_types::record::MemberRecord;
 use pgstead_types::report::{MemberReport, NodeReport};
@@ -45,9 +45,8 @@ impl Facts {
 
     /// Collects the facts from the reports that the controller has received by `now`.
     pub fn seen(observed: &Observed, policy: &Policy, now: Tick) -> Self {
-        let of = |(node, seen): (&NodeId, &crate::observed::NodeSeen)| {
-            let is_recent = now.since(seen.reported_at) < policy.suspicion;
-            (*node, NodeFacts::from_report(&seen.report, seen.connection == Connection::Open && is_recent))
+        let of = |(node, seen): (&NodeId, &NodeSeen)| {
+            (*node, NodeFacts::from_report(&seen.report, seen.is_reporting(policy, now)))
         };
         Self(observed.nodes.iter().map(of).collect())
     }

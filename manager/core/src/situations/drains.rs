@@ -6,7 +6,7 @@ use crate::assessments::evacuation::{evacuation_reason, is_being_copied, may_lea
 use crate::assessments::extras::{is_early_copy_due, successors};
 use crate::assessments::planned_stop::outlasts_drains;
 use crate::observed::Observed;
-use crate::placement::{Facts, PlacementRequest};
+use crate::placement::PlacementRequest;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, NodeRecord, NodeService, Record, Standing};
 use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId, Tick};
@@ -117,10 +117,10 @@ impl Drains {
         if waits {
             return None;
         }
-        let copied = record.clusters_on(node).filter(|(cluster, member)| is_being_copied(cluster, member));
+        let copied = || record.clusters_on(node).filter(|(cluster, member)| is_being_copied(cluster, member));
         let is_warm = |extra: &&MemberRecord| cluster.duty(extra.id) == Duty::Warm;
         let needs_copy = !successors(record, cluster, member, observed, policy).iter().any(is_warm);
-        if needs_copy && copied.count() >= MOVES_MAX {
+        if needs_copy && copied().count() >= MOVES_MAX {
             forget_refusal();
             return None;
         }
@@ -134,9 +134,9 @@ impl Drains {
             };
             return Some(step(DrainAction::Move, to));
         }
-        let facts = Facts::seen(observed, policy, observed.now);
         let stays = |node: NodeId| {
-            facts.is_reachable(node) && record.nodes.get(&node).is_some_and(|node| node.service.is_open())
+            observed.nodes.get(&node).is_some_and(|seen| seen.is_reporting(policy, observed.now))
+                && record.nodes.get(&node).is_some_and(|node| node.service.is_open())
         };
         let mut others = Vec::from_iter(cluster.full_members().filter(|one| one.id != member.id && stays(one.node)));
         // Without another target, the refusal of a member that never leads explains why the drain waits.

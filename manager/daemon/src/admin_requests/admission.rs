@@ -3,7 +3,7 @@
 use super::node_backend::{NodeBackend, PROPOSE_TIMEOUT, rejected_by_raft};
 use pgstead_api::backend::{Accepted, Rejected};
 use pgstead_core::{Claim, calc_claims, check_claims};
-use pgstead_types::record::{ClusterRecord, Command, Record, Refusal};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Record, Refusal};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Tick, WallTime};
 
@@ -55,13 +55,23 @@ impl NodeBackend {
     /// Refuses a spec that the cluster's present nodes have no room for.
     pub(crate) fn check_room_for(&self, held: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         let before = self.consensus.record();
-        let mut after = Record::clone(&before);
+        // Claims depend only on the clusters.
+        let mut after = Record { clusters: before.clusters.clone(), ..Record::default() };
         after.clusters.insert(held.id, ClusterRecord { spec: spec.clone(), ..held.clone() });
         self.check_claims_fit(&before, &calc_claims(&before, &after, |_| false))
     }
 
     fn claims_of(&self, command: &Command) -> Vec<Claim> {
         let before = self.consensus.record();
+        // These two commands reserve nothing for another cluster, so they need no trial unless their own spec must fit.
+        let may_claim = match command {
+            Command::CreateCluster { cluster, .. } => cluster.spec.must_fit(),
+            Command::ChangeCluster { change: ClusterChange::UpdateSpec { spec, .. }, .. } => spec.must_fit(),
+            _ => true,
+        };
+        if !may_claim {
+            return Vec::new();
+        }
         let mut after = Record::clone(&before);
         if after.apply(command).is_err() {
             return Vec::new();

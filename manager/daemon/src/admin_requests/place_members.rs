@@ -29,16 +29,23 @@ impl NodeBackend {
     pub(crate) async fn await_nodes(&self, can_place: impl Fn(&Record, &Facts) -> bool) {
         let until = Tick::now() + NODES_TIMEOUT;
         loop {
-            let (record, facts) = (self.consensus.record(), self.facts().unwrap_or_default());
-            let have_all_reported = record.nodes.keys().all(|node| facts.is_reachable(*node));
-            let may_come = !have_all_reported
-                && !can_place(&record, &facts)
-                && can_place(&record, &facts.with_all(record.nodes.keys().copied()));
+            let record = self.consensus.record();
+            // The facts read every member's report, so they are collected only if a node is missing.
+            let may_come = !self.have_all_reported(&record) && {
+                let facts = self.facts().unwrap_or_default();
+                !can_place(&record, &facts) && can_place(&record, &facts.with_all(record.nodes.keys().copied()))
+            };
             if !(may_come || self.begins(&record)) || Tick::now() >= until {
                 return;
             }
             tokio::time::sleep(NODES_AGAIN).await;
         }
+    }
+
+    fn have_all_reported(&self, record: &Record) -> bool {
+        let Some(view) = self.controller.view() else { return false };
+        let (nodes, now) = (&view.observed.nodes, view.observed.now);
+        record.nodes.keys().all(|node| nodes.get(node).is_some_and(|seen| seen.is_reporting(&self.policy, now)))
     }
 
     /// Waits for the nodes' first reports. Without them, a new controller would call healthy members unhealthy and snapshots unknown.

@@ -59,23 +59,30 @@ struct Kept {
 /// The last [`RETRIES_MAX`] keys, oldest first. Each token has its own keys. Copies of the record share the list until a key is added.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Kept>", into = "Vec<Kept>")]
-pub struct Retries(Arc<VecDeque<Arc<Kept>>>);
+pub struct Retries(Arc<VecDeque<(u64, Arc<Kept>)>>);
+
+/// Stands beside each entry, so that a search follows no pointer to the entries with other keys. It is not stored.
+fn calc_tag(key: &str) -> u64 {
+    key.bytes().fold(0, |tag: u64, byte| tag.wrapping_mul(257).wrapping_add(u64::from(byte)))
+}
 
 impl From<Vec<Kept>> for Retries {
     fn from(all: Vec<Kept>) -> Self {
-        Self(Arc::new(all.into_iter().map(Arc::new).collect()))
+        Self(Arc::new(all.into_iter().map(|kept| (calc_tag(&kept.retry.key), Arc::new(kept))).collect()))
     }
 }
 
 impl From<Retries> for Vec<Kept> {
     fn from(all: Retries) -> Self {
-        all.0.iter().map(|kept| Kept::clone(kept)).collect()
+        all.0.iter().map(|(_, kept)| Kept::clone(kept)).collect()
     }
 }
 
 impl Retries {
     pub fn get(&self, token: Option<AccessTokenId>, key: &str) -> Option<&RetryKey> {
-        self.0.iter().rev().find(|kept| kept.token == token && kept.retry.key == key).map(|kept| &kept.retry)
+        let wanted = calc_tag(key);
+        let found = self.0.iter().rfind(|(tag, kept)| *tag == wanted && kept.token == token && kept.retry.key == key);
+        found.map(|(_, kept)| &kept.retry)
     }
 
     /// Records the progress of a request. Returns whether that changed anything.
@@ -89,10 +96,10 @@ impl Retries {
             (Some(held), progress) => held != progress,
         };
         if is_news {
-            let all = Arc::make_mut(&mut self.0);
-            all.retain(|kept| kept.token != token || kept.retry.key != retry.key);
+            let (all, own) = (Arc::make_mut(&mut self.0), calc_tag(&retry.key));
+            all.retain(|(tag, kept)| *tag != own || kept.token != token || kept.retry.key != retry.key);
             if retry.progress != Progress::Failed {
-                all.push_back(Arc::new(Kept { token, retry: retry.clone() }));
+                all.push_back((own, Arc::new(Kept { token, retry: retry.clone() })));
             }
             if all.len() > RETRIES_MAX {
                 all.pop_front();

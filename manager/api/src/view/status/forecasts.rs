@@ -1,7 +1,7 @@
 //! What the loss of each host, zone and region would do to all clusters now.
 
 use super::answer::{AffectedClusterView, ForecastView, Impact};
-use super::words::{count, listed};
+use super::words::{NAMES_LISTED, count, listed};
 use crate::view::losses::{Area, Forecaster};
 use crate::view::{MemberView, World};
 use pgstead_types::record::{ClusterRecord, NodeRecord};
@@ -153,7 +153,9 @@ impl Forecast {
             }
             (Some(_), Some(first)) => {
                 let worst = &hits[..hits.partition_point(|hit| hit.impact == first.impact)];
-                let names: Vec<&str> = worst.iter().map(|hit| name(hit)).collect();
+                // A sentence only counts the others, which are thousands in the forecast of a zone.
+                let mut names: Vec<&str> = worst.iter().take(NAMES_LISTED).map(|hit| name(hit)).collect();
+                names.resize(worst.len(), "");
                 let shared = first.effect.filter(|_| worst.iter().all(|hit| hit.effect == first.effect));
                 let is_paused =
                     |hit: &&Hit| world.record.clusters.get(&hit.cluster).is_some_and(|held| !held.may_act_unasked());

@@ -57,7 +57,7 @@ impl Survey {
         }
         let (changes, mut forecasts) = (leader_changes::last_changes(world.record), Forecasts::new(world));
         let mut by_name: Vec<&ClusterRecord> = world.record.clusters.values().collect();
-        by_name.sort_by_key(|cluster| &cluster.spec.name);
+        by_name.sort_by_cached_key(|&cluster| cluster.spec.name.as_str());
         let (mut rows, mut explanations) = (Vec::new(), Vec::new());
         for cluster in by_name {
             let own = by_cluster.get(&cluster.id).map_or(&[][..], Vec::as_slice);

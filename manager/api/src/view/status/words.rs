@@ -9,6 +9,9 @@ pub(super) fn counted(count: u32, one: &str, several: &str) -> String {
     if count == 1 { format!("One {one}") } else { format!("{count} {several}") }
 }
 
+/// [`listed`] reads no more names than these.
+pub(super) const NAMES_LISTED: usize = 3;
+
 /// Names up to three clusters, and counts the others.
 pub(super) fn listed(names: &[&str]) -> String {
     match names {

@@ -18,8 +18,10 @@ impl Record {
         let gone: Vec<OperationId> = if self.has_format(FLEET) {
             // Running operations take no room. A burst of them would otherwise push out each result before its client has read it.
             let kept = OPERATIONS_MAX + self.clusters.len() / CLUSTERS_PER_OPERATION;
-            let surplus = (ended().count() + 1).saturating_sub(kept);
-            let is_greedy = ended().filter(|held| held.cluster == cluster).count() >= surplus + OWN_MAX - 1;
+            let (all, own) = ended()
+                .fold((0_usize, 0_usize), |(all, own), held| (all + 1, own + usize::from(held.cluster == cluster)));
+            let surplus = (all + 1).saturating_sub(kept);
+            let is_greedy = own >= surplus + OWN_MAX - 1;
             ended().filter(|held| !is_greedy || held.cluster == cluster).take(surplus).map(|held| held.id).collect()
         } else {
             ended().take(1).map(|held| held.id).collect()

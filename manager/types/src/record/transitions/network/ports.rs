@@ -24,7 +24,7 @@ impl Record {
     }
 
     fn is_port_taken(&self, port: u16) -> bool {
-        self.clusters_with(Key::Port(port)).next().is_some()
+        !self.index.find(&self.clusters, &Key::Port(port)).is_empty()
     }
 
     /// Finds a free port for the members, and before it two for the gateways if the spec wants them.
