@@ -3,6 +3,7 @@
 //! A change of a worker's own clusters goes out at once. Other changes go to all workers in a broadcast, at the times of `broadcast_pace`.
 
 use super::broadcast_pace::{Pace, calc_pause};
+use super::catch_up::{CatchUps, common_frame, json};
 use crate::network::json_body::Json;
 use crate::network::peers::PeerAddress;
 use crate::network::report_lines::body_of;
@@ -11,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode};
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_types::record::excerpt::{CommonChange, ControllerSeen, Feed, FrameKind, Subscriber, Subscription, frame};
+use pgstead_types::record::excerpt::{ControllerSeen, Feed, FrameKind, Subscriber, Subscription, frame};
 use pgstead_types::{NodeId, Tick};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +25,8 @@ pub(super) const RELEASED_AT: HeaderName = HeaderName::from_static("pgstead-rele
 /// A stream with more unsent messages ends. Its worker subscribes again, and gets their sum.
 const QUEUE_MAX: usize = 256;
 const WAITING_MAX: usize = 2048;
-/// The encoded common part serves new workers until this many of its entries have changed.
-const OUTDATED_MAX: usize = 200;
+/// The open streams wait while the own parts of this many new workers are encoded.
+const ADMITTED_MAX: usize = 128;
 const HEARD_WITHIN: Duration = Duration::from_millis(1500);
 
 /// The answer of a node that does not stream.
@@ -113,6 +114,8 @@ async fn run(consensus: Consensus<TokioRuntime>, mut arrivals: mpsc::Receiver<Wa
     let (mut held, mut waiting) = (None::<Streams>, Vec::new());
     let (mut led, mut elected_at) = (leadership.get(), None);
     loop {
+        // A busy record must not keep new workers waiting. They are taken first, so that the record is at least as new as theirs.
+        waiting.extend(std::iter::from_fn(|| arrivals.try_recv().ok()).take(ADMITTED_MAX));
         let (record, leads, now) = (records.get(), leadership.get(), Tick::now());
         let is_elected = std::mem::replace(&mut led, leads) != leads && leads.leader.is_some();
         elected_at = if is_elected { Some(now) } else { elected_at };
@@ -167,7 +170,7 @@ async fn run(consensus: Consensus<TokioRuntime>, mut arrivals: mpsc::Receiver<Wa
         tokio::select! {
             changed = records.changed() => drop(changed.ok()?),
             changed = leadership.changed() => changed.map(drop).ok()?,
-            count = arrivals.recv_many(&mut waiting, 32) => if count == 0 { return None },
+            count = arrivals.recv_many(&mut waiting, 1) => if count == 0 { return None },
             () = tokio::time::sleep(due.unwrap_or(now).since(Tick::now())), if due.is_some() => {}
         }
     }
@@ -176,8 +179,7 @@ async fn run(consensus: Consensus<TokioRuntime>, mut arrivals: mpsc::Receiver<Wa
 struct Streams {
     feed: Feed,
     open: BTreeMap<NodeId, (Subscriber, mpsc::Sender<Bytes>)>,
-    /// The frame with the whole common part, and its revision.
-    whole: Option<(u64, Bytes)>,
+    catch_ups: CatchUps,
     /// The number of removed nodes whose streams are closed.
     removed: usize,
     pace: Pace,
@@ -185,7 +187,13 @@ struct Streams {
 
 impl Streams {
     fn new(feed: Feed, now: Tick) -> Self {
-        Self { pace: Pace::new(feed.record().revision, now), feed, open: BTreeMap::new(), whole: None, removed: 0 }
+        Self {
+            pace: Pace::new(feed.record().revision, now),
+            feed,
+            open: BTreeMap::new(),
+            catch_ups: CatchUps::default(),
+            removed: 0,
+        }
     }
 
     fn pause(&self) -> Duration {
@@ -224,44 +232,18 @@ impl Streams {
     }
 
     fn admit(mut self, waiting: Vec<Waiting>, mark: &[u8]) -> Self {
-        // The workers of a lost keeper resume from a few revisions.
-        let mut encoded: BTreeMap<Option<u64>, Vec<Bytes>> = BTreeMap::new();
         for Waiting { node, asked, queue } in waiting {
             if queue.is_closed() || self.feed.record().removed_nodes.contains(&node) {
                 continue;
             }
             let since = asked.held.as_ref().map(|_| asked.revision);
-            let common = encoded.entry(since).or_insert_with(|| self.common_frames(since));
+            let common = self.catch_ups.frames(&self.feed, since);
             let (subscriber, own) = self.feed.subscribe(node, &asked);
             let rest = Bytes::from([&frame(FrameKind::Own, &json(&own))[..], mark].concat());
-            if common.iter().cloned().chain([rest]).all(|message| queue.try_send(message).is_ok()) {
+            if common.into_iter().chain([rest]).all(|message| queue.try_send(message).is_ok()) {
                 self.open.insert(node, (subscriber, queue));
             }
         }
         self
     }
-
-    fn common_frames(&mut self, since: Option<u64>) -> Vec<Bytes> {
-        if let Some(change) = since.and_then(|revision| self.feed.common_since(revision)) {
-            return vec![common_frame(&change)];
-        }
-        if let Some((revision, whole)) = &self.whole
-            && let Some(change) = self.feed.common_since(*revision)
-            && change.nodes.len() + change.listed.len() <= OUTDATED_MAX
-        {
-            return vec![whole.clone(), common_frame(&change)];
-        }
-        let whole = common_frame(&self.feed.whole_common());
-        self.whole = Some((self.feed.record().revision, whole.clone()));
-        vec![whole]
-    }
-}
-
-fn json(of: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(of).expect("our types have string keys and serializers that cannot fail")
-}
-
-fn common_frame(change: &CommonChange) -> Bytes {
-    frame(FrameKind::Common, &zstd::bulk::compress(&json(change), 1).expect("zstd sizes its buffer for any input"))
-        .into()
 }

@@ -4,6 +4,7 @@
 //! `pass_requests` hands the API and the console to a keeper. On the controller, `take_reports` reads their reports.
 
 mod broadcast_pace;
+mod catch_up;
 pub mod fan_out;
 pub mod pass_requests;
 pub mod saved_excerpt;

@@ -127,6 +127,22 @@ impl Feed {
         (revision >= self.history_from).then(|| self.common_of(nodes, clusters))
     }
 
+    /// The number of nodes and clusters in [`Self::common_since`].
+    pub fn count_since(&self, revision: u64) -> Option<usize> {
+        (revision >= self.history_from).then(|| self.writes().filter(|at| *at > revision).count())
+    }
+
+    /// The oldest remembered revision after which at most `count` nodes and clusters were written.
+    pub fn revision_before(&self, count: usize) -> u64 {
+        let mut writes = Vec::from_iter(self.writes());
+        writes.sort_unstable();
+        writes.iter().rev().nth(count).copied().unwrap_or(self.history_from)
+    }
+
+    fn writes(&self) -> impl Iterator<Item = u64> {
+        self.nodes_written.values().chain(self.clusters_written.values()).copied()
+    }
+
     fn common_of<'a>(
         &self,
         nodes: impl Iterator<Item = &'a NodeId>,
