@@ -20,7 +20,7 @@ use crate::member_state::latest_reports::Reports;
 use crate::network::address_check::{self, Greeted};
 use crate::network::callers::{self, Caller, forbidden};
 use crate::network::calls::{Declined, Handlers, Incoming, Raw};
-use crate::network::json_body::Json;
+use crate::network::json_body::{self, Json};
 use crate::network::key_list::{KeyList, NotAPeer};
 use crate::network::peers::{MEDIAN_CLOCK, NO_QUORUM, PeerAddress};
 use crate::network::server::Connection;
@@ -28,7 +28,7 @@ use crate::network::{keepers, own_address, report_lines};
 use crate::storage::RemoveError;
 use crate::workers::take_reports;
 use crate::{audit, history, mesh};
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
@@ -297,11 +297,11 @@ struct ReportQuery {
 /// Takes a whole report. Nodes send these until every daemon knows [`UPDATE_PATH`].
 async fn report(
     State(internal): State<Arc<Internal>>,
-    connection: Extension<Arc<Connection>>,
-    query: Query<ReportQuery>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Query(query): Query<ReportQuery>,
     Json(report): Json<NodeReport>,
 ) -> Response {
-    update(State(internal), connection, query, Json(ReportUpdate::whole(report))).await
+    take_update(&internal, &connection, query, ReportUpdate::whole(report)).await
 }
 
 async fn updates(
@@ -316,9 +316,21 @@ async fn update(
     State(internal): State<Arc<Internal>>,
     Extension(connection): Extension<Arc<Connection>>,
     Query(query): Query<ReportQuery>,
-    Json(update): Json<ReportUpdate>,
+    json: Bytes,
 ) -> Response {
-    let Some(node) = take_reports::admit(&connection, &update) else { return forbidden() };
+    match take_reports::parse(&json).await {
+        Ok(update) => take_update(&internal, &connection, query, update).await,
+        Err(error) => json_body::refusal(&error),
+    }
+}
+
+async fn take_update(
+    internal: &Internal,
+    connection: &Connection,
+    query: ReportQuery,
+    update: ReportUpdate,
+) -> Response {
+    let Some(node) = take_reports::admit(connection, &update) else { return forbidden() };
     let grant = match internal.backend.controller.receive(node, update, connection.id) {
         Ok(receipt) if query.lease => internal.backend.controller.lease(receipt).await,
         Ok(_) => None,

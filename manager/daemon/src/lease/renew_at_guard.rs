@@ -55,7 +55,7 @@ impl LeaseKeeper {
             let Some(cluster) = now.clusters.get(&self.cluster).filter(|c| c.members.contains_key(&self.member)) else {
                 return;
             };
-            let lease = *held.borrow_and_update();
+            let lease = held.borrow_and_update().usable_at(now.revision);
             self.keep(&now, cluster, lease, &mut logged, &mut asked_at).await;
             let revision = now.revision;
             tokio::select! {

@@ -20,7 +20,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
 }
 
 /// The statuses are axum's, which the nodes of earlier releases use.
-pub(super) fn refusal(error: &serde_json::Error) -> Response {
+pub fn refusal(error: &serde_json::Error) -> Response {
     let status = if error.is_data() { StatusCode::UNPROCESSABLE_ENTITY } else { StatusCode::BAD_REQUEST };
     (status, format!("the body cannot be read: {error}")).into_response()
 }

@@ -2,6 +2,7 @@
 
 pub mod address_check;
 pub mod api_certificate;
+pub mod bulk_work;
 pub mod callers;
 pub mod calls;
 pub mod credentials;

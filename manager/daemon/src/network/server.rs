@@ -1,6 +1,7 @@
 //! Serves the daemon's only port: accepts connections, terminates TLS, and serves the public API and the internal routes over HTTP/1.1 and
 //! HTTP/2. Each request knows which node sent it. The controller is told when a node's report connection closes.
 
+use super::bulk_work;
 use super::key_list::{KeyList, NotAPeer};
 use crate::pki::presented::Presented;
 use crate::stop_signal::stopped;
@@ -134,7 +135,7 @@ pub async fn serve(
 
 async fn handshaken(tcp: TcpStream, acceptor: tokio_rustls::TlsAcceptor) -> Option<TlsStream<TcpStream>> {
     let _ = tcp.set_nodelay(true);
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, bulk_work::run(acceptor.accept(tcp))).await {
         Ok(Ok(tls)) => Some(tls),
         Ok(Err(_)) | Err(_) => {
             tracing::debug!("a TLS handshake failed");

@@ -52,6 +52,8 @@ struct Request {
     sequence: u64,
     limit: Duration,
     asks_for_lease: bool,
+    /// Whether this is a worker's whole report. Until its answer, the next report would be whole too, and double a new controller's load.
+    holds_next: bool,
     /// Whether this node is a worker, and every daemon takes streams of reports.
     may_stream: bool,
 }
@@ -98,16 +100,17 @@ impl Delivery {
             // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
             request.asks_for_lease = true;
             request.limit += GRANT_TIME_MAX;
-            tasks::spawn(async move {
+            let holds_next = request.holds_next;
+            let asking = tasks::spawn(async move {
                 let answer = this.post(request).await;
                 this.take(sent, answer.as_ref().and_then(|answer| answer.grant));
                 if answer.is_none() {
                     this.retry().await;
                 }
             });
-            return true;
+            return !holds_next || asking.await.is_ok();
         }
-        if self.peers.round_trips().to(leader).is_none_or(|took| took < FAR) {
+        if request.holds_next || self.peers.round_trips().to(leader).is_none_or(|took| took < FAR) {
             return self.post(request).await.is_some();
         }
         // A promise must not wait for the answer to the report before it. The controller ignores a report that a later one has overtaken.
@@ -134,9 +137,11 @@ impl Delivery {
     fn request(&self, report: NodeReport, leader: NodeId, record: &Record, now: Tick) -> Option<Request> {
         let sequence = report.sequence;
         let mut limit = self.peers.with_round_trips(SEND_TIMEOUT, 1, leader);
+        let mut holds_next = false;
         let (path, body) = if record.has_format(FLEET) {
             let update = self.encode(report, record, now);
             if update.is_whole() {
+                holds_next = record.is_excerpt();
                 limit += WHOLE_TIMEOUT_PER_NODE * u32::try_from(record.nodes.len()).unwrap_or(0);
             }
             (UPDATE_PATH, serde_json::to_vec(&update))
@@ -151,7 +156,7 @@ impl Delivery {
         // Only now, because the encoder must have seen the inventories in this report.
         let to = PeerAddress::from(record.nodes.get(&leader)?);
         let may_stream = record.is_excerpt() && record.has_format(OPERATOR);
-        Some(Request { to, path, body, sequence, limit, asks_for_lease: false, may_stream })
+        Some(Request { to, path, body, sequence, limit, asks_for_lease: false, holds_next, may_stream })
     }
 
     fn stream(&self) -> MutexGuard<'_, Option<Arc<ReportStream>>> {
@@ -178,7 +183,7 @@ impl Delivery {
 
     /// Sends the report as a request of its own. If the controller accepts it, a worker's next reports go on a stream.
     async fn post_alone(&self, request: Request) -> Option<Answer> {
-        let Request { to, path, body, sequence, limit, asks_for_lease, may_stream } = request;
+        let Request { to, path, body, sequence, limit, asks_for_lease, may_stream, .. } = request;
         let path = if asks_for_lease { format!("{path}?lease=true") } else { path.to_string() };
         let answer = self.peers.post_json(&to, Lane::Report, &path, body, limit).await;
         let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot report to the controller")).ok()?;

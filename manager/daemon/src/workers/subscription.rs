@@ -177,7 +177,7 @@ impl ExcerptTask {
             }
             let now = Tick::now();
             if mark.controller.is_heard && mark.revision >= wanted {
-                (current_at, wanted) = (now, granted.borrow().revision);
+                (current_at, wanted) = (now, granted.borrow().newest_revision());
                 (self.patience, self.retry) = (PATIENCE_MIN, RETRY_MIN);
             } else if now.since(current_at) >= self.patience {
                 self.patience = PATIENCE_MAX.min(self.patience * 2);

@@ -1,6 +1,7 @@
 //! On the controller: checks the sender of a report, and reads the workers' streams of reports.
 
 use crate::admin_requests::node_backend::NodeBackend;
+use crate::network::bulk_work;
 use crate::network::report_lines::{self, Answer, LineReader, WANTS_LEASE, WANTS_NOTHING, WANTS_RECEIPT};
 use crate::network::server::Connection;
 use crate::pki::presented::PublicKey;
@@ -18,6 +19,14 @@ use tokio::task::JoinSet;
 
 /// A stream is not read while this many of its answers are unsent or wait for a lease.
 const ANSWERS_MAX: usize = 32;
+/// The whole report of about 16 members. Heartbeats, promises and the changes of a few members are shorter.
+const BULK_BYTES: usize = 16 << 10;
+
+/// A new controller gets long reports from all nodes at once, and must grant leases meanwhile.
+pub async fn parse(json: &[u8]) -> serde_json::Result<ReportUpdate> {
+    let parsing = async { serde_json::from_slice::<ReportUpdate>(json) };
+    if json.len() < BULK_BYTES { parsing.await } else { bulk_work::run(parsing).await }
+}
 
 /// The node whose report this is, if the connection has proved that. The controller is then told when the connection closes.
 pub fn admit(connection: &Connection, update: &ReportUpdate) -> Option<NodeId> {
@@ -49,7 +58,7 @@ async fn take_all(
     loop {
         let line = lines.read().await?;
         let [wants @ (WANTS_NOTHING | WANTS_RECEIPT | WANTS_LEASE), ref json @ ..] = line[..] else { return None };
-        let update: ReportUpdate = serde_json::from_slice(json).ok()?;
+        let update = parse(json).await.ok()?;
         // Like a request, each line needs a node that is still accepted.
         let is_accepted = |node: &NodeId| {
             connection.refusal(backend.peers.keys()).is_none()

@@ -61,8 +61,8 @@ struct State {
     encoder: ReportEncoder,
     sequence: u64,
     lease_end: Option<Tick>,
-    /// The end of a granted lease, and the revision from which it applies.
-    granted: Option<(Tick, u64)>,
+    /// The ends of the granted leases that do not apply yet, and the revisions from which they do.
+    granted: Vec<(Tick, u64)>,
     lease_asked_at: Option<Tick>,
     written_at: Tick,
     written_bytes: u64,
@@ -118,8 +118,9 @@ impl State {
         if self.lease_end.take_if(|end| *end <= now).is_some() {
             lock(world).counts.ended_leases += 1;
         }
-        let usable = self.granted.take_if(|(_, revision)| *revision <= self.record.revision);
-        self.lease_end = self.lease_end.max(usable.map(|(end, _)| end).filter(|end| *end > now));
+        let usable = self.granted.iter().filter(|(_, revision)| *revision <= self.record.revision);
+        self.lease_end = self.lease_end.max(usable.map(|(end, _)| *end).filter(|end| *end > now).max());
+        self.granted.retain(|(end, revision)| *end > now && *revision > self.record.revision);
         if had_lease != self.lease_end.is_some() {
             self.calm_until = None;
         }
@@ -141,6 +142,7 @@ struct Message {
     made_at: Tick,
     asks_for_lease: bool,
     is_encoded: bool,
+    is_whole: bool,
 }
 
 fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -297,14 +299,19 @@ impl Daemon {
         if !message.asks_for_lease {
             return self.deliver(link, message).await;
         }
-        let this = self.clone();
-        tasks.spawn(async move {
+        let (this, is_whole) = (self.clone(), message.is_whole);
+        let asking = async move {
             if this.deliver(link, message).await.is_err() {
                 lock(&this.state).lease_asked_at = None;
                 sleep(RETRY).await;
                 this.wake.notify_one();
             }
-        });
+        };
+        if is_whole {
+            asking.await;
+        } else {
+            tasks.spawn(asking);
+        }
         Ok(())
     }
 
@@ -328,7 +335,8 @@ impl Daemon {
         lock(&self.world).heard_in.insert(self.index, (message.term, Tick::now()));
         if message.asks_for_lease {
             let grant = grant.context("no lease is granted")?;
-            state.granted = Some((message.made_at + Duration::from_millis(grant.lease_ms), grant.revision));
+            state.granted.push((message.made_at + Duration::from_millis(grant.lease_ms), grant.revision));
+            state.keep_lease(&self.world, Tick::now());
         }
         Ok(())
     }
@@ -363,6 +371,7 @@ impl Daemon {
             made_at: now,
             asks_for_lease: state.asks_for_lease(now),
             is_encoded: false,
+            is_whole: false,
         })
     }
 
@@ -406,7 +415,7 @@ impl Daemon {
         }
         state.leads = state.held.iter().any(|held| held.needs_lease);
         if !state.leads {
-            (state.lease_end, state.granted) = (None, None);
+            (state.lease_end, state.granted) = (None, Vec::new());
         }
     }
 
@@ -471,6 +480,7 @@ impl Daemon {
             made_at: now,
             asks_for_lease,
             is_encoded: true,
+            is_whole: update.is_whole(),
         })
     }
 }
