@@ -7,20 +7,29 @@ use std::task::Poll;
 use tokio::sync::Semaphore;
 
 /// A step takes a millisecond or two. With fewer places, the controller's decisions would get most of the time.
-static PLACES: Semaphore = Semaphore::const_new(4);
+const PLACES: usize = 4;
 
-/// Runs each step of `work` after the tasks that are ready. It holds no place while it waits for a peer, so a slow peer delays no other.
-pub async fn run<T>(work: impl Future<Output = T>) -> T {
-    let mut work = std::pin::pin!(work);
-    loop {
-        let place = PLACES.acquire().await;
-        tokio::task::yield_now().await;
-        if let Poll::Ready(result) = futures::poll!(work.as_mut()) {
-            return result;
+/// Each kind of work has its own queue. A handshake has one second, and must not wait for the reports of all nodes.
+pub struct Queue(Semaphore);
+
+impl Queue {
+    pub const fn new() -> Self {
+        Self(Semaphore::const_new(PLACES))
+    }
+
+    /// Runs each step of `work` after the tasks that are ready. It holds no place while it waits for a peer, so a slow peer delays no other.
+    pub async fn run<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            let place = self.0.acquire().await;
+            tokio::task::yield_now().await;
+            if let Poll::Ready(result) = futures::poll!(work.as_mut()) {
+                return result;
+            }
+            drop(place);
+            // The poll has left this task's waker with `work`.
+            futures::pending!();
         }
-        drop(place);
-        // The poll has left this task's waker with `work`.
-        futures::pending!();
     }
 }
 
@@ -32,14 +41,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_later_task_overtakes_a_thousand_steps_and_silent_peers_hold_no_place() {
+        static QUEUE: Queue = Queue::new();
         let (done, (speak, spoken)) = (Arc::new(AtomicUsize::new(0)), tokio::sync::watch::channel(false));
         let silent = Vec::from_iter((0..8).map(|_| {
             let mut spoken = spoken.clone();
-            tokio::spawn(run(async move { spoken.changed().await.unwrap() }))
+            tokio::spawn(QUEUE.run(async move { spoken.changed().await.unwrap() }))
         }));
         let steps = Vec::from_iter((0..1000).map(|_| {
             let done = done.clone();
-            tokio::spawn(run(async move { done.fetch_add(1, Ordering::Relaxed) }))
+            tokio::spawn(QUEUE.run(async move { done.fetch_add(1, Ordering::Relaxed) }))
         }));
         let before_it = tokio::spawn(async move { done.load(Ordering::Relaxed) }).await.unwrap();
         assert!(before_it < 100, "{before_it}");

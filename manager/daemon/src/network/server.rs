@@ -1,7 +1,7 @@
 //! Serves the daemon's only port: accepts connections, terminates TLS, and serves the public API and the internal routes over HTTP/1.1 and
 //! HTTP/2. Each request knows which node sent it. The controller is told when a node's report connection closes.
 
-use super::bulk_work;
+use super::bulk_work::Queue;
 use super::key_list::{KeyList, NotAPeer};
 use crate::pki::presented::Presented;
 use crate::stop_signal::stopped;
@@ -36,6 +36,7 @@ const UNACKNOWLEDGED_MS_MAX: u32 = 60_000;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
+static HANDSHAKE_STEPS: Queue = Queue::new();
 
 /// An accepted connection. The request handlers get it as an axum extension.
 #[derive(Debug)]
@@ -135,7 +136,12 @@ pub async fn serve(
 
 async fn handshaken(tcp: TcpStream, acceptor: tokio_rustls::TlsAcceptor) -> Option<TlsStream<TcpStream>> {
     let _ = tcp.set_nodelay(true);
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, bulk_work::run(acceptor.accept(tcp))).await {
+    let handshake = async {
+        // Without the client's first bytes, the first turn in the queue would be wasted.
+        tcp.readable().await?;
+        HANDSHAKE_STEPS.run(acceptor.accept(tcp)).await
+    };
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(tls)) => Some(tls),
         Ok(Err(_)) | Err(_) => {
             tracing::debug!("a TLS handshake failed");

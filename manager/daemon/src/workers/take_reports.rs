@@ -1,7 +1,7 @@
 //! On the controller: checks the sender of a report, and reads the workers' streams of reports.
 
 use crate::admin_requests::node_backend::NodeBackend;
-use crate::network::bulk_work;
+use crate::network::bulk_work::Queue;
 use crate::network::report_lines::{self, Answer, LineReader, WANTS_LEASE, WANTS_NOTHING, WANTS_RECEIPT};
 use crate::network::server::Connection;
 use crate::pki::presented::PublicKey;
@@ -22,10 +22,12 @@ const ANSWERS_MAX: usize = 32;
 /// The whole report of about 16 members. Heartbeats, promises and the changes of a few members are shorter.
 const BULK_BYTES: usize = 16 << 10;
 
+static LONG_REPORTS: Queue = Queue::new();
+
 /// A new controller gets long reports from all nodes at once, and must grant leases meanwhile.
 pub async fn parse(json: &[u8]) -> serde_json::Result<ReportUpdate> {
     let parsing = async { serde_json::from_slice::<ReportUpdate>(json) };
-    if json.len() < BULK_BYTES { parsing.await } else { bulk_work::run(parsing).await }
+    if json.len() < BULK_BYTES { parsing.await } else { LONG_REPORTS.run(parsing).await }
 }
 
 /// The node whose report this is, if the connection has proved that. The controller is then told when the connection closes.
