@@ -50,7 +50,7 @@ impl World {
             work: None,
             failed: None,
             controller: None,
-            held: None,
+            held: Vec::new(),
             asked_at: None,
             refusals: Default::default(),
             asked_to_refuse: None,

@@ -71,10 +71,9 @@ impl World {
                 }
                 let held =
                     HeldLease { end: asked.sent + Duration::from_millis(grant.lease_ms), revision: grant.revision };
-                if let Some(daemon) = self.machines[to].daemon.as_mut()
-                    && daemon.held.is_none_or(|now| now.end < held.end)
-                {
-                    daemon.held = Some(held);
+                if let Some(daemon) = self.machines[to].daemon.as_mut() {
+                    daemon.held.retain(|earlier| earlier.end > asked.sent);
+                    daemon.held.push(held);
                 }
                 self.keep_lease(to);
             }
@@ -162,7 +161,8 @@ impl World {
         let record = self.record_of(n);
         let Some(cluster) = record.clusters.get(&CLUSTER) else { return };
         let now = self.own(n);
-        let held = self.machines[n].daemon.as_ref().and_then(|daemon| daemon.held);
+        let held = self.machines[n].daemon.iter().flat_map(|daemon| &daemon.held);
+        let end = held.filter(|held| held.revision <= record.revision).map(|held| held.end).max();
         if leads_under_lease(cluster, member_id(n)).is_none() {
             if self.machines[n].run.as_ref().is_none_or(|run| run.lease.is_none()) {
                 return;
@@ -178,8 +178,8 @@ impl World {
                 return;
             }
         }
-        if let Some(held) = held.filter(|held| held.revision <= record.revision && held.end > now) {
-            self.count_lease(n, held.end);
+        if let Some(end) = end.filter(|end| *end > now) {
+            self.count_lease(n, end);
         }
     }
 

@@ -74,8 +74,8 @@ pub struct Daemon {
     /// The step that failed last, and when to try again.
     pub failed: Option<(Working, Tick)>,
     pub controller: Option<Controller>,
-    /// The lease that the controller has granted to this node.
-    pub held: Option<HeldLease>,
+    /// The leases that the controller has granted to this node. A node whose record lags uses the earlier ones.
+    pub held: Vec<HeldLease>,
     /// The time at which the daemon last asked for a lease.
     pub asked_at: Option<Tick>,
     /// The members that refuse elections for this node's leader, each with the end of its refusal.
