@@ -19,8 +19,8 @@ pub struct TimingConfig {
     pub raft_heartbeat_ms: u64,
     pub raft_election_ms_min: u64,
     pub raft_election_ms_max: u64,
-    /// A node is suspected to be lost after this much silence. The default is 1600 or three heartbeats, whichever is longer.
-    /// If it is not set, a leader's host on a quiet site is replaced sooner.
+    /// A fixed wait for a silent node. The controller's value counts. Without it, the wait for a leader's host follows the recent delays,
+    /// up to 1600 or three heartbeats, whichever is longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspicion_ms: Option<u64>,
     /// How long primaries may run without an answer from the controller. `pgstead init` records it for the whole deployment.
