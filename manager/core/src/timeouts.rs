@@ -57,6 +57,9 @@ pub struct Policy {
     /// How long a leader is kept whose Postgres accepts connections but answers nothing. Standbys may still receive messages, because
     /// WAL senders keep running while backends hang.
     pub hung_patience: Duration,
+    /// How long a leader is kept whose Postgres answers neither its node nor a standby. A probe that spans a pause of the host fails
+    /// before the standbys have reconnected.
+    pub mute_patience: Duration,
     /// The delay before a member is rebuilt again if the last rebuild did not help. It doubles each time.
     pub rebuild_pause: Duration,
     /// After this many lost leaders within `lost_window`, the replacement of a leader that still runs is delayed.
@@ -116,6 +119,7 @@ impl Default for Policy {
             fetch_deadline: Duration::from_secs(60),
             fetch_again: Duration::from_secs(120),
             hung_patience: Duration::from_secs(10),
+            mute_patience: Duration::ZERO,
             rebuild_pause: Duration::from_secs(60),
             lost_max: 4,
             lost_window: Duration::from_secs(600),

@@ -53,8 +53,11 @@ impl TimingConfig {
         if !(50..=10_000).contains(&self.heartbeat_ms) || !(50..=10_000).contains(&self.probe_ms) {
             return Err("timing: heartbeat_ms and probe_ms must be between 50 and 10000".to_string());
         }
-        if self.suspicion_ms() < 1000 || self.suspicion_ms() < 3 * self.heartbeat_ms {
-            return Err("timing: suspicion_ms must be at least 1000 and three heartbeats".to_string());
+        let (ms, least) = (self.suspicion_ms(), (3 * self.heartbeat_ms).max(1000));
+        if ms < least {
+            return Err(format!(
+                "timing: suspicion_ms is {ms}; expected at least {least}. The minimum is three times heartbeat_ms, and never below 1000"
+            ));
         }
         if !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&self.lease_ms) || self.lease_ms < 4 * self.heartbeat_ms {
             return Err(format!(

@@ -139,9 +139,7 @@ pub(crate) fn leader_seen<'a>(
         }
         PostgresSeen::Unresponsive { why } if standbys.connected == 0 && standbys.disconnected > 0 => {
             let text = format!("the Postgres of leader {name} does not answer ({why}) and no standby hears from it");
-            // A probe that spans a pause of the host fails, and the standbys have not reconnected yet.
-            let longer = policy.suspicion.saturating_sub(Policy::default().suspicion);
-            let until = *memory.hung.get_or_insert(observed.now) + longer;
+            let until = *memory.hung.get_or_insert(observed.now) + policy.mute_patience;
             if observed.now < until {
                 let finding = about(Finding::warning(FindingCode::LeaderUnresponsive, text));
                 return LeaderSeen::Unsure { until: Some(until), finding };

@@ -88,10 +88,10 @@ fn a_leader_that_its_standbys_cannot_reach_is_replaced_after_a_while() {
 }
 
 #[test]
-fn an_unresponsive_leader_that_no_standby_hears_gets_a_longer_suspicion() {
+fn an_unresponsive_leader_that_no_standby_hears_is_kept_for_the_mute_patience() {
     let hangs = pgstead_types::report::PostgresSeen::Unresponsive { why: "no answer".into() };
     let mut world = three().disconnected("b").disconnected("c").report("a", |report| report.postgres = hangs);
-    world.policy.suspicion = Duration::from_secs(30);
+    world.policy.mute_patience = Duration::from_secs(28);
     assert_eq!(begins(&world.decide()), None);
     assert_eq!(begins(&world.later(Duration::from_secs(29)).decide()), Some(EpochReason::PostgresEnded));
 }

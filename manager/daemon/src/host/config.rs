@@ -444,19 +444,7 @@ impl NodeConfig {
         if self.ports.first < 1024 || self.ports.last < self.ports.first.saturating_add(2) {
             return Err("ports needs first >= 1024 and last at least first + 2: a cluster takes three".to_string());
         }
-        self.check_timing()
-    }
-
-    fn check_timing(&self) -> Result<(), String> {
-        // The least `suspicion_ms` depends on the other keys, so they come first.
-        TimingConfig { suspicion_ms: None, ..self.timing }.check()?;
-        let (ms, least) = (self.timing.suspicion_ms(), (3 * self.timing.heartbeat_ms).max(1000));
-        if ms < least {
-            return Err(format!(
-                "timing: suspicion_ms is {ms}; expected at least {least}. The minimum is three times heartbeat_ms, and never below 1000"
-            ));
-        }
-        Ok(())
+        self.timing.check()
     }
 
     fn check_for_members(&self) -> Result<(), String> {

@@ -25,6 +25,7 @@ fn configured(timing: &TimingConfig) -> Policy {
         // This wait can also end in a failover for a cut.
         degrade_after: default.degrade_after + longer,
         hung_patience: default.hung_patience.max(suspicion),
+        mute_patience: suspicion.saturating_sub(default.suspicion),
         promotion_deadline: default.promotion_deadline.max(suspicion),
         // The paused host may have been the controller's. Its successor then has no report of it.
         first_report: timing.suspicion_ms.map_or(default.first_report, Duration::from_millis),
@@ -69,6 +70,7 @@ mod tests {
                 assert!(wait >= Duration::from_millis(ms), "{policy:?}");
             }
             assert!(cut_patience < policy.degrade_after, "{policy:?}");
+            assert!(Policy::default().suspicion + policy.mute_patience >= suspicion, "{policy:?}");
         }
     }
 
