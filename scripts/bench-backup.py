@@ -163,7 +163,7 @@ def one_round(number, own, peer):
     run("pgbackrest check")
     point, write = "restore to a time until it takes writes", "CREATE TABLE written AS SELECT 1"
     measure(point, "pgstead", f"pgstead cluster restore app copy --at '{moment}' && pgstead psql copy -- -c '{write}'")
-    run("pgstead cluster delete copy --now --yes")
+    run("pgstead cluster delete copy --purge --yes")
     measure(point, "pgBackRest", f"pgbackrest restore --pg1-path={folder}/copy --type=time --target='{moment}' --target-action=promote "
             "--archive-mode=off && pg_ctl -D copy -l copy.log -o '-p 5433' start", then=lambda: not sql(f"{peer} port=5433", write))
     run("pg_ctl -D copy -m immediate stop && rm -r copy")
@@ -256,7 +256,7 @@ def undo_at(size, own, peer):
         await_shipped(own)
         measure(f"restore from a snapshot, {size}", "pgstead", f"pgstead cluster restore app copy --at '{moment}' 2>&1 | grep {snapshot} "
                 "&& pgstead psql copy -- -c 'CREATE TABLE written AS SELECT 1'")
-        run("pgstead cluster delete copy --now --yes")
+        run("pgstead cluster delete copy --purge --yes")
     run(f"pgstead snapshot remove {snapshot}")
     if "begins again with the whole backup" in (log := (folder / "node.log").read_text()) or "cannot be used" in log:
         raise RuntimeError(f"a whole backup was fetched:\n{log}")

@@ -123,7 +123,7 @@ copies() {
         told "fork_$1" "$(taking timeout 300 pgstead cluster fork app twin)" ms
         size=$(pgstead psql twin -- -qAt -c "SELECT pg_relation_size('filling')")
         [ "$size" = "$(sql "SELECT pg_relation_size('filling')")" ] || fail "the fork has $size bytes of it"
-        timeout 120 pgstead cluster delete twin --now --yes >/dev/null 2>&1 || fail "the fork is not deleted"
+        timeout 120 pgstead cluster delete twin --purge --yes >/dev/null 2>&1 || fail "the fork is not deleted"
     done
 }
 sql "$(rows 40)"
@@ -185,14 +185,14 @@ if part members; then
         checkpoint
         one=$(taking timeout 300 pgstead cluster fork app twin)
         told member_copied "$(taking timeout 600 pgstead cluster update twin --members 2)" ms
-        timeout 120 pgstead cluster delete twin --now --yes >/dev/null 2>&1 || fail "the fork is not deleted"
+        timeout 120 pgstead cluster delete twin --purge --yes >/dev/null 2>&1 || fail "the fork is not deleted"
         checkpoint
         # It serves once a commit is on both.
         two=$(taking timeout 300 pgstead cluster fork app twin --members 2)
         told fork_of_one "$one" ms
         told fork_of_two "$two" ms
         told member_from_snapshot $((two > one ? two - one : 1)) ms
-        timeout 120 pgstead cluster delete twin --now --yes >/dev/null 2>&1 || fail "the fork is not deleted"
+        timeout 120 pgstead cluster delete twin --purge --yes >/dev/null 2>&1 || fail "the fork is not deleted"
     done
     grep -q "begins with a snapshot of its source's standby" /var/log/pgstead*.log || fail "nobody began with a snapshot"
 fi
