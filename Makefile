@@ -66,7 +66,7 @@ sim: ## Simulate SEEDS courses of faults from seed START on (KIND=--combined pic
 
 .PHONY: faults
 faults: ## Run the tests with real faults in their long form, as root: some half an hour
-	@scripts/setup.sh build postgres test
+	@scripts/setup.sh build postgres test pinned-16 pinned-18
 	@scripts/faults.sh $(LOCKED)
 
 SEED ?= 1
