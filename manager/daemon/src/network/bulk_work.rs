@@ -6,15 +6,17 @@
 use std::task::Poll;
 use tokio::sync::Semaphore;
 
-/// A step takes a millisecond or two. With fewer places, the controller's decisions would get most of the time.
-const PLACES: usize = 4;
+/// For steps of a millisecond or two. With fewer places, the controller's decisions would get most of the time.
+pub const PLACES_FOR_LONG_STEPS: usize = 4;
+/// For steps of a fraction of a millisecond.
+pub const PLACES_FOR_SHORT_STEPS: usize = 24;
 
 /// Each kind of work has its own queue. A handshake has one second, and must not wait for the reports of all nodes.
 pub struct Queue(Semaphore);
 
 impl Queue {
-    pub const fn new() -> Self {
-        Self(Semaphore::const_new(PLACES))
+    pub const fn new(places: usize) -> Self {
+        Self(Semaphore::const_new(places))
     }
 
     /// Runs each step of `work` after the tasks that are ready. It holds no place while it waits for a peer, so a slow peer delays no other.
@@ -41,7 +43,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_later_task_overtakes_a_thousand_steps_and_silent_peers_hold_no_place() {
-        static QUEUE: Queue = Queue::new();
+        static QUEUE: Queue = Queue::new(PLACES_FOR_LONG_STEPS);
         let (done, (speak, spoken)) = (Arc::new(AtomicUsize::new(0)), tokio::sync::watch::channel(false));
         let silent = Vec::from_iter((0..8).map(|_| {
             let mut spoken = spoken.clone();

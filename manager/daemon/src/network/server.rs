@@ -1,7 +1,7 @@
 //! Serves the daemon's only port: accepts connections, terminates TLS, and serves the public API and the internal routes over HTTP/1.1 and
 //! HTTP/2. Each request knows which node sent it. The controller is told when a node's report connection closes.
 
-use super::bulk_work::Queue;
+use super::bulk_work::{PLACES_FOR_LONG_STEPS, Queue};
 use super::key_list::{KeyList, NotAPeer};
 use crate::pki::presented::Presented;
 use crate::stop_signal::stopped;
@@ -36,7 +36,7 @@ const UNACKNOWLEDGED_MS_MAX: u32 = 60_000;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
-static HANDSHAKE_STEPS: Queue = Queue::new();
+static HANDSHAKE_STEPS: Queue = Queue::new(PLACES_FOR_LONG_STEPS);
 
 /// An accepted connection. The request handlers get it as an axum extension.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Delivers this node's reports to the controller, and takes the lease grants from the answers.
 
-use super::stream::ReportStream;
+use super::stream::{ReportStream, Unanswered};
 use crate::controller::{ControllerHandle, GRANT_TIME_MAX};
 use crate::lease::{HeldLease, Leases};
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
@@ -165,12 +165,10 @@ impl Delivery {
 
     /// Returns `None` if the report may not have arrived. A heartbeat on a stream gets an empty answer.
     async fn post(&self, request: Request) -> Option<Answer> {
-        self.stream().take_if(|stream| !request.may_stream || !stream.leads_to(request.to.node));
+        self.stream().take_if(|stream| !request.may_stream || !stream.leads_to(request.to.node, &self.peers));
         let stream = self.stream().clone();
         let answer = match stream {
-            Some(stream) => {
-                stream.send(&request.body, request.sequence, request.asks_for_lease, request.limit).await.ok()?
-            }
+            Some(stream) => self.post_on(&stream, request).await.ok()?,
             None => Some(self.post_alone(request).await?),
         };
         if let Some(answer) = &answer {
@@ -179,6 +177,18 @@ impl Delivery {
             self.encoder().on_accepted(answer.sequence);
         }
         Some(answer.unwrap_or_default())
+    }
+
+    async fn post_on(&self, stream: &ReportStream, request: Request) -> Result<Option<Answer>, Unanswered> {
+        let (Request { to, body, sequence, limit, asks_for_lease, .. }, sent) = (request, Tick::now());
+        let answer = stream.send(&body, sequence, asks_for_lease, limit, &self.encoder).await?;
+        if let Some(answer) = &answer {
+            self.peers.round_trips().note(to.node, sent, Tick::now());
+            if let Some(median) = answer.median_clock {
+                self.peers.clock().note_median(median);
+            }
+        }
+        Ok(answer)
     }
 
     /// Sends the report as a request of its own. If the controller accepts it, a worker's next reports go on a stream.

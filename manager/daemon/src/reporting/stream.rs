@@ -6,6 +6,7 @@ use crate::network::peers::{Lane, PeerAddress, Peers};
 use crate::network::report_lines::{self, Answer, LineReader, WANTS_LEASE, WANTS_NOTHING, WANTS_RECEIPT};
 use crate::tasks;
 use bytes::Bytes;
+use pgstead_types::report::update::ReportEncoder;
 use pgstead_types::{NodeId, Tick};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,7 +21,6 @@ const UNSENT_MAX: usize = 32;
 
 pub(super) struct ReportStream {
     to: NodeId,
-    peers: Peers,
     /// [`Peers::renewals`] when the stream began.
     renewals: u64,
     lines: mpsc::Sender<Bytes>,
@@ -60,21 +60,25 @@ impl ReportStream {
             *lock(&shared) = State { has_ended: true, ..State::default() };
             on_end.await;
         });
-        Self { to: node, peers: peers.clone(), renewals, lines, state, reader }
+        Self { to: node, renewals, lines, state, reader }
     }
 
     /// After a line has healed, the stream's connection would wait out TCP's back-off.
-    pub fn leads_to(&self, node: NodeId) -> bool {
-        self.to == node && self.renewals == self.peers.renewals() && !lock(&self.state).has_ended
+    pub fn leads_to(&self, node: NodeId, peers: &Peers) -> bool {
+        self.to == node && self.renewals == peers.renewals() && !lock(&self.state).has_ended
     }
 
     /// Returns `None` at once for a heartbeat that needs no answer.
+    ///
+    /// If the answer is late, the next reports build on this one, because they arrive behind it. Repeating its changes would keep a busy
+    /// controller busy for good. Should the stream break first, the controller asks for a whole report.
     pub async fn send(
         &self,
         json: &[u8],
         sequence: u64,
         asks_for_lease: bool,
         limit: Duration,
+        encoder: &Mutex<ReportEncoder>,
     ) -> Result<Option<Answer>, Unanswered> {
         let (sent, (answer, answered)) = (Tick::now(), oneshot::channel());
         let wants = {
@@ -98,12 +102,11 @@ impl ReportStream {
         if wants == WANTS_NOTHING {
             return Ok(None);
         }
-        let Ok(Ok(answer)) = tokio::time::timeout(limit, answered).await else { return Err(Unanswered) };
-        self.peers.round_trips().note(self.to, sent, Tick::now());
-        if let Some(median) = answer.median_clock {
-            self.peers.clock().note_median(median);
-        }
-        Ok(Some(answer))
+        let Ok(answer) = tokio::time::timeout(limit, answered).await else {
+            encoder.lock().expect("nothing panics while it holds the encoder").on_accepted(sequence);
+            return Err(Unanswered);
+        };
+        answer.map(Some).map_err(|_| Unanswered)
     }
 }
 
@@ -135,5 +138,28 @@ mod tests {
         let with_gauges = heartbeat.replace('}', r#","gauges":[[0,[1]]]}"#);
         assert_ne!(serde_json::from_str::<ReportUpdate>(&with_gauges).unwrap(), ReportUpdate::default());
         assert!(!is_heartbeat(with_gauges.as_bytes()));
+    }
+
+    #[tokio::test]
+    async fn a_change_whose_answer_is_late_is_not_sent_again() {
+        let (node, encoder, (lines, mut unsent)) = (NodeId::from_u128(1), Mutex::default(), mpsc::channel(1));
+        let stream =
+            ReportStream { to: node, renewals: 0, lines, state: Arc::default(), reader: tokio::spawn(async {}) };
+        let send = async |sequence: u64, version: &str| {
+            let report = serde_json::json!({
+                "node": node, "session": 1, "sequence": sequence, "revision": 1, "members": [], "version": version,
+            });
+            let report = serde_json::from_value(report).unwrap();
+            let update =
+                ReportEncoder::encode(&mut encoder.lock().unwrap(), report, Tick::now(), Duration::ZERO, |_| false);
+            let json = serde_json::to_vec(&update).unwrap();
+            let _ = stream.send(&json, sequence, false, Duration::from_millis(1), &encoder).await;
+            !is_heartbeat(&json)
+        };
+        assert!(send(1, "old").await);
+        assert!(send(2, "new").await, "the queue is full, so this report is lost");
+        unsent.recv().await.unwrap();
+        assert!(send(3, "new").await, "a lost change is repeated");
+        assert!(!send(4, "new").await, "the controller reads this report after the change");
     }
 }

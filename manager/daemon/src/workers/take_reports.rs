@@ -1,7 +1,7 @@
 //! On the controller: checks the sender of a report, and reads the workers' streams of reports.
 
 use crate::admin_requests::node_backend::NodeBackend;
-use crate::network::bulk_work::Queue;
+use crate::network::bulk_work::{PLACES_FOR_LONG_STEPS, PLACES_FOR_SHORT_STEPS, Queue};
 use crate::network::report_lines::{self, Answer, LineReader, WANTS_LEASE, WANTS_NOTHING, WANTS_RECEIPT};
 use crate::network::server::Connection;
 use crate::pki::presented::PublicKey;
@@ -21,8 +21,12 @@ use tokio::task::JoinSet;
 const ANSWERS_MAX: usize = 32;
 /// The whole report of about 16 members. Heartbeats, promises and the changes of a few members are shorter.
 const BULK_BYTES: usize = 16 << 10;
+/// A longer line has more than a heartbeat.
+const HEARTBEAT_BYTES_MAX: usize = 128;
 
-static LONG_REPORTS: Queue = Queue::new();
+static LONG_REPORTS: Queue = Queue::new(PLACES_FOR_LONG_STEPS);
+/// After the loss of a zone, all workers have news at once.
+static STREAMED_NEWS: Queue = Queue::new(PLACES_FOR_SHORT_STEPS);
 
 /// A new controller gets long reports from all nodes at once, and must grant leases meanwhile.
 pub async fn parse(json: &[u8]) -> serde_json::Result<ReportUpdate> {
@@ -60,7 +64,8 @@ async fn take_all(
     loop {
         let line = lines.read().await?;
         let [wants @ (WANTS_NOTHING | WANTS_RECEIPT | WANTS_LEASE), ref json @ ..] = line[..] else { return None };
-        let update = parse(json).await.ok()?;
+        let is_short_news = (HEARTBEAT_BYTES_MAX..BULK_BYTES).contains(&json.len());
+        let update = if is_short_news { STREAMED_NEWS.run(parse(json)).await } else { parse(json).await }.ok()?;
         // Like a request, each line needs a node that is still accepted.
         let is_accepted = |node: &NodeId| {
             connection.refusal(backend.peers.keys()).is_none()

@@ -104,6 +104,11 @@ impl State {
         self.held = held.collect();
     }
 
+    fn on_accepted(&mut self, sequence: u64) {
+        self.encoder.on_accepted(sequence);
+        self.accepted = self.accepted.max(sequence);
+    }
+
     fn asks_for_lease(&mut self, now: Tick) -> bool {
         let is_due = self.lease_asked_at.is_none_or(|at| now.since(at) >= LeaseTimes::default().renew_after());
         if is_due && self.leads {
@@ -323,14 +328,18 @@ impl Daemon {
                 let Some(answered) = stream.send(&message.json, message.sequence, message.asks_for_lease)? else {
                     return Ok(());
                 };
-                timeout(limit, answered).await??
+                // The next reports arrive behind this one, so they build on it even if its answer is late.
+                let answer = timeout(limit, answered).await;
+                if answer.is_err() && message.is_encoded {
+                    lock(&self.state).on_accepted(message.sequence);
+                }
+                answer??
             }
             None => timeout(limit, self.post(link.connection, &message)).await??,
         };
         let mut state = lock(&self.state);
         if message.is_encoded {
-            state.encoder.on_accepted(message.sequence);
-            state.accepted = state.accepted.max(message.sequence);
+            state.on_accepted(message.sequence);
         }
         lock(&self.world).heard_in.insert(self.index, (message.term, Tick::now()));
         if message.asks_for_lease {
