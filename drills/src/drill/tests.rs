@@ -38,7 +38,7 @@ fn a_mistake_is_refused_with_its_line_and_reason() {
         ("F;delay = '1s'", 3, "takes no `delay`"),
         ("F;[load];per_second = 0", 4, "expected 10 to 500"),
         ("F;[timing];ttl = 20", 4, "suspicion_ms"),
-        ("F;[timing];suspicion_ms = 200", 4, "at least 1000"),
+        ("F;[timing];suspicion_ms = 200", 4, "at least 1500"),
         ("timing.lease_ms = 0;F", 1, "lease_ms must be"),
         ("[[fault]];do = 'slow-disk';delay = '0s'", 3, "at least 1ms"),
         ("[[fault]];do = 'slow-disk';delay = '10m';on = ['standby', 'standby']", 2, "cannot survive"),
