@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-all="test-wide alerts ignored isolated microvm drivers switchovers upgrade try-package try-ansible try-readme docker try-ci faults vm"
+all="test-wide alerts ignored isolated microvm drivers switchovers upgrade try-package try-ansible try-readme try-reboot docker try-ci faults vm"
 read -ra parts <<<"${PARTS:-$all}"
 for part in "${parts[@]}"; do
     if [[ " $all " != *" $part "* ]]; then

@@ -162,7 +162,11 @@ export data=$(ls -d /var/lib/pgstead/volumes/nvme/*/data)
 larger_than() { [ "$(df --output=size -BM "$data" | tail -n 1 | tr -dc 0-9)" -gt "$1" ]; }
 grow() {
     pgstead cluster update app --volume-size "${1}MB" >/dev/null 2>&1 &
-    until larger_than "$2"; do sleep 0.02; done
+    local end=$((SECONDS + 120))
+    until larger_than "$2"; do
+        [ "$SECONDS" -lt "$end" ] || { echo "the volume has not grown after 120 s"; return 1; }
+        sleep 0.02
+    done
 }
 for round in $(part room && seq "$rounds"); do
     has=$(df --output=size -BM "$data" | tail -n 1 | tr -dc 0-9)
