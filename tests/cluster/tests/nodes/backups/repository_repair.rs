@@ -130,6 +130,8 @@ mod long {
     #[ignore = "waits until the shortest recovery window, a minute, has passed"]
     async fn a_shorter_policy_names_the_backups_that_it_deletes() -> anyhow::Result<()> {
         let bed = Bed::with_backups(1, "", "").await?;
+        // A new schedule starts the daemon's own retention, which would delete the backup before the command does.
+        bed.pgstead(&["cluster", "update", "app", "--backups", "every 9999d keep 1"]).await?.output()?;
         let between = bed.take_backup().await?.id.to_string();
         bed.insert(1).await?;
         bed.take_backup().await?;

@@ -43,13 +43,18 @@ async fn a_kept_backup_outlasts_its_parent_its_wal_and_its_cluster_and_a_time_of
     bed.kill_daemon(1)?;
     bed.start_daemon(1)?;
 
-    // Once the window has passed the scheduled backup, the policy needs no other one.
-    let expires = async || match bed.run_command("backup remove app --expired --yes").await {
-        Ok(said) if said.contains(&between.to_string()) => Ok(()),
+    // Once the window has passed the scheduled backup, the policy needs no other one. The daemon's own retention runs after each
+    // removal, so either of the two may delete it.
+    let list = async || {
+        bed.run_command("backup remove app --expired --yes").await?;
+        anyhow::Ok(bed.client()?.backups("app", None).await?.remove(0))
+    };
+    let expires = async || match list().await {
+        Ok(archive) if archive.backups.iter().all(|backup| backup.id != between) => Ok(archive),
         other => Err(format!("{other:?}")),
     };
-    bed.wait_for("the backup in between has expired", LATER + Duration::from_mins(1), expires).await?;
-    let archive = bed.client()?.backups("app", None).await?.remove(0);
+    let archive = bed.wait_for("the backup in between has expired", LATER + Duration::from_mins(1), expires).await?;
+    ensure!(WallTime::now().0 >= due.0 + 60_000, "it expired within the window");
     let left: Vec<_> = archive.backups.iter().map(|backup| (backup.id, backup.kept)).collect();
     ensure!(left == [(kept, true), (timed.id, false)] && archive.restorable.len() == 2, "{archive:?}");
     bed.run_command("backup verify app").await?;
