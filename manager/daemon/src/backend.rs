@@ -22,7 +22,6 @@ use pgstead_api::backend::{
 use pgstead_api::backups::BackupService;
 use pgstead_api::certificates::CertificateService;
 use pgstead_api::minor_upgrade::MinorUpgradeBody;
-use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ActionCheck, ClusterChange, Command, Deleted, MemberAction, NodeRecord, Record};
@@ -476,7 +475,7 @@ impl NodeBackend {
         let mut members = Vec::new();
         for (node, seen) in &view.observed.nodes {
             let silent = now.since(seen.reported_at);
-            let reports = seen.connection == Connection::Open && silent < self.policy.suspicion;
+            let reports = seen.is_reporting(&self.policy, now);
             let age_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
             let unreached = unreached.remove(node).filter(|_| reports);
             if let (Some(why), Some(at)) = (&unreached, record.nodes.get(node)) {

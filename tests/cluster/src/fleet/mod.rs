@@ -38,8 +38,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const JOINS_AT_ONCE: usize = 8;
 /// Placements at the same time choose the same nodes, so more would load the nodes unevenly.
 const CREATIONS_AT_ONCE: usize = 4;
-/// The initdb of this many new clusters ends together, so that their leaders share writes of the log and broadcasts. With many more,
-/// the first of them would wait long enough to cause events.
+/// The simulated nodes finish `initdb` for this many new clusters at once. The controller then records their first elections in shared
+/// Raft writes. With many more, the first cluster would wait so long that its findings became events.
 const STARTS_AT_ONCE: usize = 100;
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Conditions about all clusters are too costly for the usual polling.
