@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 const COMMANDS: &str = "-commands.txt";
-/// The `node.toml` of each released version. Version 0.2.0 has the same keys as 0.1.0, so it has no entry.
-const CONFIGS: [(&str, &str); 1] = [("0.1.0", include_str!("0.1.0-node.toml"))];
+/// The `node.toml` of each released version. Version 0.2.0 has the same keys as 0.1.0, and 1.0.0 has all keys of `d7676c0c`.
+const CONFIGS: [(&str, &str); 2] =
+    [("0.1.0", include_str!("0.1.0-node.toml")), ("1.0.0", include_str!("1.0.0-node.toml"))];
 
 fn lines(command: &clap::Command, words: &str, found: &mut BTreeSet<String>) {
     for one in command.get_arguments() {
