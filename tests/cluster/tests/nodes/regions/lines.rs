@@ -165,12 +165,14 @@ mod long {
             let (client, begun) = (bed.client()?, Tick::now());
             let is_over = async || {
                 let view = client.network().await.map_err(|error| error.to_string())?;
-                assert!(view.lines.iter().all(|line| line.outages == 0) && view.findings.is_empty(), "{view:?}");
+                assert!(view.lines.iter().all(|line| line.outages == 0), "{view:?}");
+                assert!(view.findings.iter().all(|finding| finding.code == "line_lossy"), "{view:?}");
                 if Tick::now().since(begun).as_secs() >= 90 { Ok(view) } else { Err("it goes on".to_string()) }
             };
             let view = bed.wait_for("the lines have been watched", SOON, is_over).await?;
             println!("{:?}", view.regions);
             ensure!(view.regions.iter().all(|line| line.loss_percent > Some(0)), "{view:?}");
+            ensure!(!view.findings.is_empty(), "no finding names the loss: {view:?}");
             Ok(())
         })
     }
