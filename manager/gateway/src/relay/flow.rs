@@ -42,8 +42,6 @@ pub struct Flow {
     notice: Option<NoticeScan>,
     /// Hidden messages that follow the client's current one.
     appended: Vec<(Sent, Vec<u8>)>,
-    /// A hidden message was sent since everything was answered last.
-    has_hidden: bool,
     recording: Option<Box<Recording>>,
     last_id: u64,
     forwarded: u64,

@@ -40,6 +40,8 @@ pub struct Ledger {
     /// many. Any answer to a later message ends the doubt.
     doubtful_syncs: usize,
     is_lost: bool,
+    /// A hidden message was unanswered when the ledger gave up, or was sent later.
+    has_lost_hidden: bool,
 }
 
 impl Default for Ledger {
@@ -52,6 +54,7 @@ impl Default for Ledger {
             is_copying: false,
             doubtful_syncs: 0,
             is_lost: false,
+            has_lost_hidden: false,
         }
     }
 }
@@ -63,6 +66,10 @@ impl Ledger {
 
     pub fn is_lost(&self) -> bool {
         self.is_lost
+    }
+
+    pub fn has_lost_hidden(&self) -> bool {
+        self.has_lost_hidden
     }
 
     pub fn is_skipping(&self) -> bool {
@@ -109,6 +116,7 @@ impl Ledger {
             self.give_up(tap);
         }
         if self.is_lost {
+            self.has_lost_hidden |= sent.is_hidden;
             return tap.on_outcome(sent, Outcome::Unknown);
         }
         if self.is_skipping() {
@@ -224,7 +232,8 @@ impl Ledger {
     }
 
     fn give_up(&mut self, tap: &mut impl Tap) {
-        let lost = Self { status: self.status, is_lost: true, ..Self::default() };
+        let has_lost_hidden = self.has_lost_hidden || self.entries.iter().any(|entry| entry.is_hidden);
+        let lost = Self { status: self.status, is_lost: true, has_lost_hidden, ..Self::default() };
         let entries = std::mem::replace(self, lost).entries;
         for entry in entries.iter().filter(|entry| !ends_copy(entry)) {
             tap.on_outcome(*entry, Outcome::Unknown);

@@ -211,7 +211,6 @@ impl Flow {
         if self.ledger.is_safe() {
             self.transaction_began = Some(Tick::now());
         }
-        self.has_hidden |= sent.is_hidden;
         self.forwarded += 1;
         self.watch.on_client_message(sent.kind);
         self.ledger.on_sent(sent, tap);
@@ -222,13 +221,12 @@ impl Flow {
 
     /// Without the ledger, the answers to hidden messages would reach the client, and no limit would see the next transaction.
     pub(super) fn check_step(&self) -> Result<(), Violation> {
-        let needs_ledger = self.needs_safe_points || self.has_hidden || self.is_taking_back();
+        let needs_ledger = self.needs_safe_points || self.ledger.has_lost_hidden() || self.is_taking_back();
         if self.ledger.is_lost() && needs_ledger { Err(Violation::OutOfStep) } else { Ok(()) }
     }
 
     pub(super) fn on_ledger_ready(&mut self) {
         self.watch.on_all_answered();
-        self.has_hidden = false;
         if self.ledger.is_safe() {
             self.transaction_began = None;
         }

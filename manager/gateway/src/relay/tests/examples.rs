@@ -54,6 +54,20 @@ fn a_session_that_needs_safe_points_sends_nothing_once_they_have_ended() {
 }
 
 #[test]
+fn the_end_of_safe_points_ends_a_session_only_while_a_message_of_ours_is_unanswered() {
+    let with_our_sync = || {
+        let mut bench = Bench::new();
+        bench.ask("PH", Until::Signal);
+        bench.answer("1", Until::SafePoint);
+        assert_eq!(bench.member.kinds(), "S");
+        assert_eq!(bench.ask("BEScB", Until::Signal), "BEScB");
+        bench
+    };
+    assert_eq!(with_our_sync().answer("Z2GE", Until::Signal), ("2GE".into(), None));
+    assert_eq!(with_our_sync().answer("1", Until::Signal).1, Some(Halt::Protocol(Violation::OutOfStep)));
+}
+
+#[test]
 fn a_pipeline_longer_than_the_ledger_waits_for_answers() {
     let mut bench = Bench::new();
     let sent = bench.ask(&"B".repeat(20_000), Until::Signal).len();

@@ -199,7 +199,9 @@ fn relay_script(seed: u64) -> usize {
                         model = model.successor();
                         replaced += 1;
                     }
-                    Some(other) => panic!("seed {seed}: {other:?}"),
+                    Some(other) => {
+                        panic!("seed {seed}: {other:?}; asked {}, heard {}", kinds(&script.bytes), kinds(&heard))
+                    }
                 }
                 // A signal may change the goal at any time.
                 is_new_run = halt.is_some() || random.below(10) == 0;
