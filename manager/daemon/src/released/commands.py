@@ -12,8 +12,9 @@ def show(words):
     print(name)
     usage = re.search(r"^Usage: .*$", text, re.M).group()
     # Options that are needed stand there with their values, and what need not be said in brackets.
-    needed = re.sub(r"--[a-z-]+[ =]<[^>]*>|\[[^]]*\]|<COMMAND>", "", usage)
-    print(f"{name} needs {len(re.findall('<[A-Z|]+>', needed))}")
+    # A group such as <--url <URL>|--url-file <FILE>> needs no argument in a fixed place.
+    needed = re.sub(r"<(?:[A-Z]+\|)?--.*?>>|--[a-z-]+[ =]<[^>]*>|\[[^]]*\]|<COMMAND>", "", usage)
+    print(f"{name} needs {len(re.findall('<[A-Z|-]+>', needed))}")
     for option in re.findall(r"^ +(?:-\w, )?--([a-z-]+)", text, re.M):
         print(f"{name} --{option}")
     commands = re.search(r"^Commands:\n((?:.+\n)+)", text, re.M)

@@ -60,7 +60,7 @@ async fn check_metrics(bed: &Bed, released: &Value) -> Result<(), String> {
 /// use the same address and ports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
-    for version in ["0.1.0", "0.2.0", "1.0.0"] {
+    for version in ["0.1.0", "0.2.0", "d7676c0c", "1.0.0"] {
         let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
         unpack(&bed, version).await?;
         bed.start_daemon(1)?;
