@@ -110,7 +110,7 @@ drivers: ## Try the printed connection strings on the real drivers, against real
 switchovers: ## Switch over 100 times while the real drivers write, and expect no error (SWITCHOVERS=n for another number)
 	@TRY=tests/drivers/switchovers/try.sh tests/drivers/run.sh $(LOCKED)
 
-# The released commits: 0.1.0, 0.2.0, and a later build that calls itself 0.2.0 too.
+# The earlier releases: 0.1.0, 0.2.0, and a later build that calls itself 0.2.0 too.
 FROM ?= 2d6163f bce2dfa d7676c0c
 .PHONY: upgrade
 upgrade: ## Upgrade a deployment of each commit in FROM to this build, host by host, while clients write
