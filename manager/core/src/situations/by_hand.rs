@@ -350,9 +350,12 @@ mod tests {
             .recorded(|record| record.configs[0].sync_set = set(&["b"], 1))
             .with_primary(|it| it.sync_set = Some(set(&["b"], 1)))
     }
-    fn lost(world: World, name: &str) -> World {
+    fn without_sender(world: World, name: &str) -> World {
         let other = member(name);
-        world.with_primary(|it| it.senders.retain(|it| it.incarnation.is_none_or(|it| it.member != other))).gone(name)
+        world.with_primary(|it| it.senders.retain(|it| it.incarnation.is_none_or(|it| it.member != other)))
+    }
+    fn lost(world: World, name: &str) -> World {
+        without_sender(world, name).gone(name)
     }
     fn step(world: &mut World) -> Option<ByHandStep> {
         match world.decide_and_apply().unwrap()? {
@@ -430,7 +433,7 @@ mod tests {
             let lacking = outside_the_set(three()).report("c", |report| report.lacks_checksums = true);
             let mut world = asked(lacking, "c", MemberAction::Checksums);
             assert_eq!([step(&mut world), step(&mut world)], [Some(ByHandStep::Hold), None]);
-            world.down("c", None).report("c", |report| report.lacks_checksums = true)
+            without_sender(world, "c").down("c", None).report("c", |report| report.lacks_checksums = true)
         };
         assert_eq!(step(&mut held()), None);
         assert_eq!(step(&mut held().report("c", |report| report.lacks_checksums = false)), Some(ByHandStep::Begin));
@@ -440,9 +443,8 @@ mod tests {
     #[test]
     fn a_stopped_member_is_not_replaced_and_is_named_when_the_cluster_needs_it() {
         let stopped = || {
-            outside_the_set(three())
+            without_sender(outside_the_set(three()), "c")
                 .down("c", None)
-                .with_primary(|it| it.senders.retain(|it| it.incarnation.is_none_or(|it| it.member != member("c"))))
                 .recorded(|it| _ = it.planned.by_hand.stopped.insert(member("c")))
         };
         let gone = lost(stopped(), "c").later(Duration::from_secs(3600));

@@ -189,3 +189,19 @@ fn every_line_of_the_wide_tier_names_a_module_or_a_test() {
     let faults = Vec::from_iter(lines.filter(|line| !is_found(line)).map(String::from));
     assert_none("every line of tests/wide.txt selects a test of tests/cluster", &faults);
 }
+
+/// The runner matches a line against the tests of all crates, so a unit test would silently leave the quick tier.
+#[test]
+fn no_line_of_the_wide_tier_selects_the_tests_of_another_crate() {
+    let list = read(Path::new("tests/wide.txt")).expect("the list is text");
+    let modules = Vec::from_iter(list.lines().filter(|line| line.ends_with("::")));
+    let mut faults = Vec::new();
+    for file in files_ending(".rs").iter().filter(|file| !file.starts_with("tests/cluster")) {
+        let path = file.with_extension("").to_string_lossy().replace('/', "::") + "::";
+        let selecting = modules.iter().filter(|line| path.contains(**line));
+        if read(file).unwrap_or_default().lines().any(|line| line.contains("#[test]") || line.contains("::test")) {
+            faults.extend(selecting.map(|line| format!("{line} selects {}; name the tests", file.display())));
+        }
+    }
+    assert_none("tests/wide.txt selects only tests of tests/cluster", &faults);
+}
