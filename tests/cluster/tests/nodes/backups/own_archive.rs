@@ -116,15 +116,21 @@ async fn pgbackrest_restores_every_row_across_a_failover_with_unarchived_wal() -
     bed.wait_until_true(last, &format!("select count(*) = 1 from pg_ls_waldir() where name = '{oldest}'")).await?;
     bed.lead_from(last).await?;
     fs::remove_file(&outage)?;
-    bed.wait_archived(&bed.fill_segment(6).await?).await?;
+    let newest = bed.fill_segment(6).await?;
+    bed.wait_archived(&newest).await?;
     bed.has_no_finding("own_archive_failing").await?;
     let links = bed.node(last).data_dir().join("clusters/app").display().to_string();
     pgbackrest(&[&format!("--pg1-path={links}/pgdata"), &format!("--pg1-socket-path={links}"), "check"]).await?;
 
     bed.run_command("cluster fork app copy").await?;
     ensure!(bed.sql("copy", "show archive_mode").await? == "off", "the fork archives");
-    let history = "select count(*) = 0 from pg_ls_archive_statusdir() where name like '%.ready'";
-    bed.wait_until_true(last, history).await?;
+    // The leader queues the earlier history files a round after its own, so its queue can be empty before they are sent.
+    let histories = (2..=u32::from_str_radix(&newest[..8], 16)?).map(|timeline| format!("{timeline:08X}.history"));
+    let has_histories = async || {
+        let stored = pgbackrest(&["repo-ls", "--recurse", "archive"]).await.map_err(|error| format!("{error:#}"))?;
+        histories.clone().find(|name| !stored.contains(name)).map_or(Ok(()), Err)
+    };
+    bed.wait_for("the archive has every history file", SOON, has_histories).await?;
     let (expected, findings) = (bed.sql("app", ALL_ROWS).await?, bed.client()?.cluster("app").await?.findings);
     ensure!(
         expected.starts_with("6000 ") && findings.iter().all(|one| one.code != "own_archive_gap"),
