@@ -25,4 +25,5 @@ pub use demo::demo;
 pub use host::inject::inject;
 pub use host::processes::LocalNode;
 pub use host::tun::create as create_tun;
+pub use pgstead_proc::check_kvm;
 pub use wait::{POLL, until};

@@ -76,7 +76,10 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
                 drill.per_second = EMULATED_PER_SECOND;
                 let is_planned = !drill.has(|action| !matches!(action, Action::Restart | Action::Switchover));
                 drill.emulated_wait = is_planned.then_some(EMULATED_WAIT);
-                say(&drill, "warning: this machine has no /dev/kvm, so each client sends only one statement a second");
+                say(
+                    &drill,
+                    "warning: this machine has no usable KVM, so each client sends only one statement a second",
+                );
                 if is_planned {
                     say(&drill, &format!("warning: clients and gateways also wait {EMULATED_WAIT:?} for a leader"));
                 }

@@ -31,7 +31,7 @@ pub fn choose(spec: &mut ClusterSpec, runtime: Option<Runtime>, archive: Option<
 
 /// True if QEMU will emulate the processors of a throwaway cluster's microVMs.
 pub fn is_emulated(spec: &ClusterSpec) -> bool {
-    spec.is_in_vm() && !Path::new("/dev/kvm").exists()
+    spec.is_in_vm() && pgstead_proc::check_kvm().is_err()
 }
 
 /// Why this machine cannot run the drill's containers.

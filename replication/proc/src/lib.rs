@@ -1,7 +1,9 @@
 //! Reads processes from `/proc`. A process is identified by its pid together with its start time, because the kernel reuses pids.
 
+mod kvm;
 mod shared_memory;
 
+pub use kvm::check_kvm;
 pub use shared_memory::hold_shared_memory;
 
 use rustix::process::{Pid, Signal, pidfd_open, pidfd_send_signal};

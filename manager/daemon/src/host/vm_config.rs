@@ -1,6 +1,7 @@
 //! The table `[vm]` of `node.toml`: what the host's microVMs boot, and how.
 
 use pgstead_replication::Accel;
+use pgstead_replication::proc::check_kvm;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -34,7 +35,7 @@ impl VmTable {
     }
 
     pub fn accel(&self) -> Accel {
-        self.accel.unwrap_or(if Path::new("/dev/kvm").exists() { Accel::Kvm } else { Accel::Tcg })
+        self.accel.unwrap_or(if check_kvm().is_ok() { Accel::Kvm } else { Accel::Tcg })
     }
 }
 

@@ -33,6 +33,7 @@ pub async fn check_host(host: &VmHost, user: RunAs) -> Result<(), String> {
         format!("{why}; name a kernel for the guests with `kernel` and `modules` under [vm] in node.toml")
     })?;
     if host.accel == Accel::Kvm {
+        crate::proc::check_kvm().map_err(|why| format!("[vm] accel is kvm, but {why}"))?;
         let opened = File::options().read(true).write(true).open("/dev/kvm");
         opened.map_err(|error| format!("[vm] accel is kvm, and /dev/kvm cannot be opened: {error}"))?;
     }

@@ -7,7 +7,6 @@ use pgstead_cluster_tests::fixtures::Pinned;
 use pgstead_cluster_tests::{test_image, test_runtime, vm_kernel_and_modules};
 use pgstead_types::spec::Runtime;
 use serde_json::Value;
-use std::path::Path;
 
 async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
     let (bed, name) = (Bed::empty().await?, name.replace('_', "-"));
@@ -54,7 +53,7 @@ fn changes_leader_unnoticed(times: u64) -> impl Fn(&Value) -> bool {
 /// An emulated guest under load cannot report a session's state within the gateway's limit of 1 s, so that session ends at a switchover. A
 /// client that is idle at that moment only finds its connection closed. The tests of microVMs move a session of a guest without load.
 fn is_too_slow_to_move(verdict: &Value) -> bool {
-    let is_emulated = test_runtime() == Some(Runtime::Vm) && !Path::new("/dev/kvm").exists();
+    let is_emulated = test_runtime() == Some(Runtime::Vm) && pgstead_drills::check_kvm().is_err();
     let has_ended =
         |error: &String| error.contains("could not read the session's state") || error == "connection closed";
     is_emulated && verdict["errors"].as_object().is_some_and(|errors| errors.keys().all(has_ended))
