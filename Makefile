@@ -195,7 +195,7 @@ BENCH = target/$(BUILD)/bench
 # Another pgstead binary that `bench-failover`, `bench-gateway`, `bench-logins` and `bench-scale PARTS=idle` measure in turn with this build.
 BESIDE ?=
 
-# Rounds of `bench-failover`: 20 take some fifteen minutes, 1 takes two. FAULTS=switchover,node_killed measures only those.
+# Rounds of `bench-failover`: each takes about a minute. FAULTS=switchover,node_killed measures only those.
 # The fault node_cut_off runs only if FAULTS names it, and needs root.
 ROUNDS ?= 20
 FAULTS ?=
