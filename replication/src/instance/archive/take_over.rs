@@ -3,6 +3,7 @@
 
 use super::progress::{ArchiveGap, ArchiveProgress, History};
 use super::status_files::{self, Status, TakenOver};
+use crate::instance::connection::process_titles::{is_archiver, title_of};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -10,6 +11,7 @@ use crate::proc::{self, ProcessId};
 use pgstead_nofollow as fs;
 use pgstead_types::spec::archive::command_in;
 use pgstead_types::{Lsn, Position, Timeline, WallTime};
+use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -37,13 +39,23 @@ impl Instance {
         }
     }
 
+    /// Postgres wakes its archiver only for the files that it queues itself, and otherwise once a minute. SIGUSR1 only ends its wait.
+    pub(super) async fn wake_archiver(&self) {
+        let Some(postmaster) = self.guard_status().await.ok().flatten().and_then(|status| status.postmaster) else {
+            return;
+        };
+        let children = proc::children_of_single_thread(postmaster.pid).unwrap_or_default();
+        for child in children.iter().filter(|child| is_archiver(&title_of(child.pid))) {
+            let _wakes_by_itself = child.id().signal(Signal::USR1);
+        }
+    }
+
     /// True if a shutdown has written its checkpoint and sent it to the standbys, and now waits for the archiver.
     pub(crate) async fn awaits_only_archiver(&self, postmaster: ProcessId) -> bool {
         let children = proc::children_of(postmaster.pid).unwrap_or_default();
-        let titles = Vec::from_iter(children.iter().map(|child| proc::command_line(child.pid).concat()));
-        let runs = |kind: &str| titles.iter().any(|title| title.contains(kind));
-        runs(": archiver")
-            && !runs(": walsender")
+        let titles = Vec::from_iter(children.iter().map(|child| title_of(child.pid)));
+        titles.iter().any(|title| is_archiver(title))
+            && !titles.iter().any(|title| title.contains(": walsender"))
             && self.control_data().await.is_ok_and(|control| control.state == "shut down")
     }
 }

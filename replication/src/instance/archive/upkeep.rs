@@ -82,6 +82,10 @@ impl Instance {
             Ok((seen, history))
         })
         .await?;
+        // After a failure, Postgres keeps its own pace.
+        if seen.next.is_some() && seen.failure.is_none() {
+            self.wake_archiver().await;
+        }
         let Some(progress) = seen.progress else { return Ok(seen) };
         let first = history.first_missing(progress.complete);
         let kept = self.ensure_archive_slot(Lsn(first.unwrap_or_default() * segment_bytes)).await;

@@ -43,6 +43,10 @@ pub fn is_replication(title: &str) -> bool {
     }
 }
 
+pub fn is_archiver(title: &str) -> bool {
+    activity(title).is_some_and(|activity| activity.split_whitespace().next() == Some("archiver")) && !is_client(title)
+}
+
 pub fn title_of(pid: i32) -> String {
     proc::command_line(pid).into_iter().next().unwrap_or_default()
 }

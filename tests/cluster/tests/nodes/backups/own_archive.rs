@@ -5,6 +5,7 @@ use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{ForeignPostgres, postgres_bin, run_postgres};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 const SECRET: &str = "hidden-7f3a";
 const ALL_ROWS: &str = "select count(*) || ' ' || md5(string_agg(id || note, ',' order by id)) from t";
@@ -206,4 +207,19 @@ async fn a_command_that_refuses_repeats_or_hangs_stops_nothing_and_holds_bounded
     bed.finding("app", "own_archive_stopped").await?;
     ensure!(bed.sql("app", "show archive_mode").await? == "off", "the replacement archives");
     Ok(())
+}
+
+/// The leader queues history files in this way, unknown to Postgres.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_postgres_has_not_queued_does_not_wait_for_the_archivers_minute() -> anyhow::Result<()> {
+    let place = ForeignPostgres::without_data(&postgres_bin()?).await?;
+    let bed = Bed::with_archive_command(1, &format!("cp %p {}/%f", place.folder().display()), "").await?;
+    let segment = bed.fill_segment(1).await?;
+    bed.wait_archived(&segment).await?;
+    let history = format!("{}.history", &segment[..8]);
+    fs::remove_file(place.folder().join(&history))?;
+    let status = bed.node(1).data_dir().join("clusters/app/pgdata/pg_wal/archive_status");
+    fs::rename(status.join(format!("{history}.done")), status.join(format!("{history}.ready")))?;
+    let is_archived = async || place.folder().join(&history).metadata().map(drop).map_err(|error| error.to_string());
+    bed.wait_for("the history file is archived again", Duration::from_secs(40), is_archived).await
 }
