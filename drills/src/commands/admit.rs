@@ -72,14 +72,12 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
             containers::choose(&mut drill.spec, args.runtime, args.image_file.as_deref())
                 .map_err(|why| refusal(asked, why))?;
             check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
-            if containers::is_emulated(&drill.spec) {
+            if let Some(why) = containers::why_emulated(&drill.spec) {
                 drill.per_second = EMULATED_PER_SECOND;
                 let is_planned = !drill.has(|action| !matches!(action, Action::Restart | Action::Switchover));
                 drill.emulated_wait = is_planned.then_some(EMULATED_WAIT);
-                say(
-                    &drill,
-                    "warning: this machine has no usable KVM, so each client sends only one statement a second",
-                );
+                say(&drill, &format!("warning: {why}"));
+                say(&drill, "warning: without KVM, each client sends only one statement a second");
                 if is_planned {
                     say(&drill, &format!("warning: clients and gateways also wait {EMULATED_WAIT:?} for a leader"));
                 }

@@ -29,9 +29,9 @@ pub fn choose(spec: &mut ClusterSpec, runtime: Option<Runtime>, archive: Option<
     spec.check().map_err(|error| error.to_string())
 }
 
-/// True if QEMU will emulate the processors of a throwaway cluster's microVMs.
-pub fn is_emulated(spec: &ClusterSpec) -> bool {
-    spec.is_in_vm() && pgstead_proc::check_kvm().is_err()
+/// Why QEMU will emulate the processors of a throwaway cluster's microVMs, if it will.
+pub fn why_emulated(spec: &ClusterSpec) -> Option<String> {
+    spec.is_in_vm().then(pgstead_proc::check_kvm)?.err()
 }
 
 /// Why this machine cannot run the drill's containers.

@@ -178,7 +178,7 @@ impl Throwaway {
             Some(source) => source.import(deployment, spec.clone()).await?,
             None => deployment.api.create_cluster(&spec).await?,
         };
-        let step_time = if containers::is_emulated(&spec) { 4 * STEP_TIME } else { STEP_TIME };
+        let step_time = if containers::why_emulated(&spec).is_some() { 4 * STEP_TIME } else { STEP_TIME };
         deployment.finish(accepted, 2 * step_time).await?;
         let scene = wait_for("it is healthy", step_time, async || deployment.healthy_scene().await).await?;
         // Zones differ in size, and each run is to lose the same one.

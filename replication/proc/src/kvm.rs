@@ -15,7 +15,8 @@ fn check_access(mode: u32, gid: u32) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "/dev/kvm has mode {:04o} and group {gid}; expected mode 0660 and a group other than root's, such as kvm",
+        "/dev/kvm has mode {:04o} and group {gid}; expected mode 0660 and a group other than root's, such as kvm. \
+         Run `chgrp kvm /dev/kvm && chmod 0660 /dev/kvm`, keep that in a rule of udev, and restart pgstead",
         mode & 0o7777
     ))
 }

@@ -8,6 +8,7 @@ use crate::run::Run;
 use crate::user::RunAs;
 use crate::vm::wire::{GUEST_BINARY, GUEST_MODULES, failed};
 use crate::vm_config::{Accel, VmHost};
+use pgstead_types::Bytes;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, Read, Write};
@@ -82,7 +83,7 @@ pub fn read_hosts_and_resolver() -> [String; 2] {
     ["/etc/hosts", "/etc/resolv.conf"].map(|file| fs::read_to_string(file).unwrap_or_default())
 }
 
-pub async fn ensure_initramfs(host: &VmHost) -> Result<PathBuf, InstanceError> {
+pub async fn ensure_initramfs(host: &VmHost) -> Result<(PathBuf, Bytes), InstanceError> {
     let (path, mut written) = (host.directory.join("initramfs"), WRITTEN.lock().await);
     if !written.contains(&path) {
         // The file of a running program stays readable there after an upgrade has replaced it.
@@ -98,7 +99,8 @@ pub async fn ensure_initramfs(host: &VmHost) -> Result<PathBuf, InstanceError> {
         tokio::task::spawn_blocking(write).await.map_err(failed)?.map_err(InstanceError::file("write", &path))?;
         written.insert(path.clone());
     }
-    Ok(path)
+    let size = Bytes(path.metadata().map_err(InstanceError::file("read", &path))?.len());
+    Ok((path, size))
 }
 
 /// `root` is an unpacked image, whose directory is named by its digest.

@@ -257,13 +257,17 @@ impl Machine {
         if wire::volume_of(&config).starts_with(&config.run_dir) {
             return Err(InstanceError::NoData { data_dir: config.data_dir.clone() });
         }
-        let initramfs = &boot_files::ensure_initramfs(&vm.host).await?;
+        let (ref initramfs, initramfs_size) = boot_files::ensure_initramfs(&vm.host).await?;
         let image_disk = &boot_files::ensure_image_disk(&vm.host, image).await?;
         let is_direct = data_disk::ensure(&outer).await?;
         let (boot_disk, data_disk) = (&config.run_file("vm.boot"), &data_disk::path_of(&config));
         let keys = write_boot_disk(&config, boot_disk).map_err(InstanceError::file("write", boot_disk))?;
         let (postgres, requests) = choose_addresses(&config).await?;
-        let launch = Launch { vm, initramfs, boot_disk, image_disk, data_disk, is_direct, postgres, requests };
+        let launch =
+            Launch { vm, initramfs, initramfs_size, boot_disk, image_disk, data_disk, is_direct, postgres, requests };
+        if let (Accel::Tcg, Err(why)) = (vm.host.accel, proc::check_kvm()) {
+            tracing::warn!(%why, "a microVM runs without KVM, which is many times slower");
+        }
 
         let guard = self.outer.ensure_fresh_guard().await?;
         self.outer.enter_cgroup(&guard);

@@ -3,6 +3,7 @@
 use crate::proc::ProcessId;
 use crate::vm::wire::{BOOT_DISK, DATA_DISK, GUEST, IMAGE_DISK, NAME_SERVER, NETWORK, REQUEST_PORT, ROUTER};
 use crate::vm_config::{Accel, VmConfig};
+use pgstead_types::Bytes;
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 use std::io;
 use std::net::SocketAddrV4;
@@ -13,8 +14,10 @@ pub const PROGRAM: &str = "qemu-system-x86_64";
 const OWN_MEMORY_MIB: u64 = 160;
 /// An emulator also keeps the code that it has translated. It stalls the guest each time this is full.
 const TRANSLATED_MIB: u64 = 256;
-/// With less, the kernel cannot unpack the initramfs of a debug build.
+/// The least memory of a guest, also if the monitor's part leaves less.
 const GUEST_MIB_MIN: u64 = 608;
+/// What the guest's kernel takes before it unpacks the initramfs.
+const KERNEL_MIB: u64 = 96;
 const BACKLOG: i32 = 1024;
 
 /// The guest's kernel makes the monitor exit when it panics, and it panics when pgstead exits.
@@ -25,6 +28,7 @@ const EMULATED_OPTIONS: &str = "norandmaps mitigations=off init_on_alloc=0 nowat
 pub struct Launch<'a> {
     pub vm: &'a VmConfig,
     pub initramfs: &'a Path,
+    pub initramfs_size: Bytes,
     pub boot_disk: &'a Path,
     pub image_disk: &'a Path,
     pub data_disk: &'a Path,
@@ -48,6 +52,8 @@ impl Launch<'_> {
         };
         let own_mib =
             OWN_MEMORY_MIB + (memory.0 >> 20) / 128 + if host.accel == Accel::Tcg { TRANSLATED_MIB } else { 0 };
+        // The kernel holds the archive while it unpacks it, and its root file system may fill only half of the rest.
+        let least_mib = GUEST_MIB_MIN.max(KERNEL_MIB + 3 * (self.initramfs_size.0 >> 20));
         let (postgres, requests, (network, prefix)) = (self.postgres, self.requests, NETWORK);
         let netdev = format!(
             "user,id=net,ipv6=off,net={network}/{prefix},host={ROUTER},dns={NAME_SERVER},\
@@ -59,7 +65,7 @@ impl Launch<'_> {
             ("-accel", accel),
             ("-cpu", processor.to_string()),
             ("-smp", cpus.to_string()),
-            ("-m", (memory.0 >> 20).saturating_sub(own_mib).max(GUEST_MIB_MIN).to_string()),
+            ("-m", (memory.0 >> 20).saturating_sub(own_mib).max(least_mib).to_string()),
             ("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny".to_string()),
             ("-display", "none".to_string()),
             // The guard writes the monitor's output to the member's server log.

@@ -55,6 +55,8 @@ mod long {
         bed.run_command(&format!("cluster create app --members 1 --memory 768MB {IN_VM}")).await?;
         bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
         bed.expect_refusal("cluster update app --runtime container", "microVM").await?;
+        let has_warned = std::fs::read_to_string(bed.node(1).log())?.contains("runs without KVM");
+        ensure!(has_warned == pgstead_drills::check_kvm().is_err());
 
         let monitor = bed.postmaster("app", 1).await?;
         let status = std::fs::read_to_string(format!("/proc/{}/status", monitor.pid))?;
