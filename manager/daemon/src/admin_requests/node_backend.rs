@@ -255,6 +255,7 @@ impl NodeBackend {
             return Err(Rejected::Conflict { why });
         }
         let (nodes, postgres_major) = placed.nodes().map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        self.check_runtimes_are_known(&spec, &nodes)?;
         let ports = record.free_ports(&spec)?;
         let member = |(index, node): (usize, NodeId)| MemberRecord {
             id: MemberId::from_uuid(Uuid::now_v7()),

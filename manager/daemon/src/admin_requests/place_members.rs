@@ -35,7 +35,7 @@ impl NodeBackend {
                 let facts = self.facts().unwrap_or_default();
                 !can_place(&record, &facts) && can_place(&record, &facts.with_all(record.nodes.keys().copied()))
             };
-            if !(may_come || self.begins(&record)) || Tick::now() >= until {
+            if !(may_come || self.begins(&record) || self.awaits_software()) || Tick::now() >= until {
                 return;
             }
             tokio::time::sleep(NODES_AGAIN).await;
@@ -46,6 +46,31 @@ impl NodeBackend {
         let Some(view) = self.controller.view() else { return false };
         let (nodes, now) = (&view.observed.nodes, view.observed.now);
         record.nodes.keys().all(|node| nodes.get(node).is_some_and(|seen| seen.is_reporting(&self.policy, now)))
+    }
+
+    /// A daemon reports before it has listed its extensions, memory and runtimes. One that names no version never lists them.
+    fn awaits_software(&self) -> bool {
+        self.controller.view().is_some_and(|view| {
+            let mut reporting =
+                view.observed.nodes.values().filter(|seen| seen.is_reporting(&self.policy, view.observed.now));
+            reporting.any(|seen| seen.report.version.is_some() && seen.report.software.is_none())
+        })
+    }
+
+    /// Placement admits a node whose runtimes are not known yet, so that a repair need not wait. A new cluster could never start there.
+    pub(crate) fn check_runtimes_are_known(&self, spec: &ClusterSpec, nodes: &[NodeId]) -> Result<(), Rejected> {
+        let (record, view) = (self.consensus.record(), self.controller.view().ok_or(Rejected::NotController)?);
+        let is_unknown =
+            |node: &&NodeId| view.observed.nodes.get(node).is_none_or(|seen| seen.report.software.is_none());
+        let unknown =
+            nodes.iter().find(is_unknown).filter(|_| spec.is_isolated()).and_then(|node| record.nodes.get(node));
+        unknown.map_or(Ok(()), |node| {
+            let why = format!(
+                "node {} has not reported yet whether it can run containers; try again in a few seconds",
+                node.name
+            );
+            Err(Rejected::Conflict { why })
+        })
     }
 
     /// Waits for the nodes' first reports. Without them, a new controller would call healthy members unhealthy and snapshots unknown.

@@ -3,7 +3,8 @@
 use super::can_run;
 use crate::support::{Bed, SOON};
 use anyhow::ensure;
-use std::os::unix::fs::MetadataExt;
+use pgstead_cluster_tests::Setup;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use tokio::net::TcpListener;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,4 +78,16 @@ async fn a_superuser_cannot_read_signal_or_reach_its_fork_the_node_or_the_networ
     bed.run_command("cluster delete app --yes").await?;
     let is_fenced = async || if postmaster.is_alive() { Err("it lives".to_string()) } else { Ok(()) };
     bed.wait_for("the frozen postmaster of the dead guard is killed", SOON, is_fenced).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_still_trying_its_filter_gets_no_container() -> anyhow::Result<()> {
+    let programs = tempfile::tempdir()?;
+    let nft = programs.path().join("nft");
+    // The trial outlasts the daemon's patience, so the request is refused before and after that.
+    std::fs::write(&nft, "#!/bin/sh\n[ \"$1\" = --check ] || PATH=${PATH#*:} exec nft \"$@\"\nexec sleep 15\n")?;
+    std::fs::set_permissions(&nft, std::fs::Permissions::from_mode(0o755))?;
+    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH")?);
+    let bed = Bed::start_with(Setup { nodes: 1, env: vec![("PATH".to_string(), path)], ..Setup::default() }).await?;
+    bed.expect_refusal("cluster create app --members 1 --runtime container --no-wait", "n1").await
 }
