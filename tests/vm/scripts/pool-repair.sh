@@ -162,7 +162,8 @@ within 60 bash -c 'pgstead node show db1 | grep -q "pool_un"'
 stop_node
 umount -l /var/lib/pgstead/volumes/nvme/*
 dmsetup remove --deferred $(dmsetup ls | grep '^nvme-' | cut -f1)
-[ -z "$(dmsetup ls | grep '^nvme-')" ] || fail "$(dmsetup ls)"
+# The kernel removes each device when its last user has closed it.
+within 20 bash -c "! dmsetup ls | grep '^nvme-'"
 echo 1 >/sys/bus/pci/rescan
 within 20 vgs nvme
 vgchange -ay nvme
