@@ -189,12 +189,18 @@ async fn requests_that_need_postgres_wake_the_cluster() -> anyhow::Result<()> {
     bed.expect_refusal("cluster sleep app", "its CA is being rotated").await
 }
 
+/// The wakes between the last backup and the restore. A restore needs 32 MB for each, which would be 64 GB for 2,000.
+const WAKES_RESTORED: u32 = TIMELINES_KEPT + 3;
+
 async fn wakes_leave_a_bounded_history(wakes: u32) -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, "", "--set wal_keep_size=32MB").await?;
     let target = bed.read_write("app").await?;
     for id in 1..=wakes {
         put_to_sleep(&bed).await?;
         target.connect().await?.batch_execute(&format!("insert into t values ({id})")).await?;
+        if id + WAKES_RESTORED == wakes {
+            bed.run_command("backup create app").await?;
+        }
     }
     let most = TIMELINES_KEPT + 1;
     ensure!(bed.client()?.cluster("app").await?.history.len() <= most as usize);
@@ -208,7 +214,7 @@ async fn wakes_leave_a_bounded_history(wakes: u32) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_wakes_than_kept_timelines_leave_a_bounded_history() -> anyhow::Result<()> {
-    wakes_leave_a_bounded_history(TIMELINES_KEPT + 3).await
+    wakes_leave_a_bounded_history(WAKES_RESTORED + 2).await
 }
 
 mod long {
