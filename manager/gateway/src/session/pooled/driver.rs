@@ -21,6 +21,9 @@ use std::time::Duration;
 
 /// A session of the read-only port stays on the leader this long before it looks for a standby again. A look can take 100 ms.
 const LEADER_STAY: Duration = Duration::from_secs(1);
+/// A new standby may be too busy to prove at once that it has what a session has seen. An attempt can take 100 ms.
+const SPREAD_ATTEMPTS: u8 = 10;
+const SPREAD_AGAIN: Duration = Duration::from_secs(2);
 
 /// The member to which a session's requests go.
 pub struct Seat {
@@ -33,6 +36,8 @@ pub struct Seat {
     return_at: Option<Tick>,
     /// The number of standbys in the routes at the last request.
     standbys: usize,
+    /// How often the session will still consider a move to a new standby, and when next.
+    spread: Option<(u8, Tick)>,
     _counted: Counted,
 }
 
@@ -50,6 +55,7 @@ impl Seat {
             way,
             return_at: is_away.then(|| Tick::now() + LEADER_STAY),
             standbys: session.cluster.route.replicas.len(),
+            spread: None,
             _counted: login.shared.replicas.count(&session.cluster, &target),
             target,
         })
@@ -146,10 +152,16 @@ impl Driver {
         self.set_seat(access, seat);
     }
 
-    /// Whether the routes have gained a standby since the last request. The session then considers a move to it, once.
-    pub fn has_new_standby(&mut self, cluster: &Cluster) -> bool {
+    /// Whether the session should now consider a move to a standby that the routes have gained. This counts as an attempt.
+    pub fn begin_spread(&mut self, cluster: &Cluster) -> bool {
+        let Some(seat) = self.read_seat.as_mut() else { return false };
         let standbys = cluster.route.replicas.len();
-        self.read_seat.as_mut().is_some_and(|seat| std::mem::replace(&mut seat.standbys, standbys) < standbys)
+        if std::mem::replace(&mut seat.standbys, standbys) < standbys {
+            seat.spread = Some((SPREAD_ATTEMPTS, Tick::now()));
+        }
+        let Some((attempts, _)) = seat.spread.filter(|(_, at)| *at <= Tick::now()) else { return false };
+        seat.spread = (attempts > 1).then(|| (attempts - 1, Tick::now() + SPREAD_AGAIN));
+        true
     }
 
     fn set_seat(&mut self, access: Access, seat: Option<Seat>) {

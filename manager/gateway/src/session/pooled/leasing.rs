@@ -61,7 +61,7 @@ impl Driver {
             if cancels.has_seen {
                 return Ok(None);
             }
-            if search.access == Access::ReadOnly && self.has_new_standby(&session.cluster) {
+            if search.access == Access::ReadOnly && self.begin_spread(&session.cluster) {
                 Box::pin(self.spread(session, &mut cancels)).await?;
                 continue;
             }
