@@ -281,6 +281,11 @@ pub enum VolumeError {
          it is, and inspect it by hand", device.display()
     )]
     Damaged { device: PathBuf, said: String },
+    #[error(
+        "the journal of the file system on {} cannot be replayed: {source}; make room in its pool, or see `dmesg` for \
+         another cause; do not run e2fsck before the device takes writes", device.display()
+    )]
+    NotReplayed { device: PathBuf, source: std::io::Error },
     #[error("something else is mounted on {}: expected {}, found {found}; unmount it", path.display(), device.display())]
     OtherMounted { path: PathBuf, device: PathBuf, found: String },
     #[error("{} is mounted on {} already, expected {}; unmount it there", device.display(), at.display(), path.display())]

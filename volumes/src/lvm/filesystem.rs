@@ -18,6 +18,8 @@ const EXT4_AT: usize = 1024;
 const EXT4_MAGIC: [u8; 2] = [0x53, 0xef];
 /// The flag for 64-bit block numbers in ext4's `s_feature_incompat`.
 const EXT4_64BIT: u32 = 0x80;
+/// The flag in the same field for a journal that is not replayed yet.
+const EXT4_RECOVER: u8 = 0x4;
 
 /// The time limit for `e2fsck` and `xfs_repair`, which read much of a large file system after a crash.
 const CHECK_DEADLINE: Duration = Duration::from_secs(3600);
@@ -164,15 +166,32 @@ pub fn device_size(device: &Path) -> Result<Bytes, VolumeError> {
 
 /// Returns whether a file system fills its device, except for a remainder of less than one block.
 pub fn fills(kind: FileSystemKind, device: &Path) -> Result<bool, VolumeError> {
-    let mut superblock = [0; SUPERBLOCK_END];
-    let read = |superblock: &mut [u8]| File::open(device)?.read_exact(superblock);
-    read(&mut superblock).map_err(VolumeError::io("read the file system on", device))?;
+    let superblock = read_superblock(device).map_err(VolumeError::io("read the file system on", device))?;
     let unreadable = || VolumeError::Unreadable {
         path: device.into(),
         why: format!("it does not begin with the superblock of {}", kind.as_str()),
     };
     let (blocks, block) = blocks(kind, &superblock).ok_or_else(unreadable)?;
     Ok(device_size(device)?.0 < blocks.saturating_add(1).saturating_mul(block))
+}
+
+fn read_superblock(device: &Path) -> io::Result<[u8; SUPERBLOCK_END]> {
+    let mut superblock = [0; SUPERBLOCK_END];
+    File::open(device)?.read_exact(&mut superblock)?;
+    Ok(superblock)
+}
+
+/// Lets the kernel replay an ext4 journal, because it keeps the journal if a write fails. `e2fsck` would discard the journal then.
+/// The mount is read-only, so one that a crash leaves behind counts as stopped, and is checked.
+pub fn replay_ext4(device: &Path, target: &Path) -> Result<(), VolumeError> {
+    let superblock = read_superblock(device).map_err(VolumeError::io("check the file system on", device))?;
+    if blocks(FileSystemKind::Ext4, &superblock).is_none() || superblock[EXT4_AT + 0x60] & EXT4_RECOVER == 0 {
+        return Ok(());
+    }
+    super::create_dir(target)?;
+    mount(device, target, "ext4", MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID, None)
+        .map_err(|errno| VolumeError::NotReplayed { device: device.into(), source: errno.into() })?;
+    unmount_from(target).map(drop)
 }
 
 /// Reads the block count and block size from a superblock. The ext4 superblock starts at byte 1024 and is little-endian (see the kernel's

@@ -70,7 +70,11 @@ impl Inner {
         }
         self.await_closed(&piece, device).await?;
         match kind {
-            FileSystemKind::Ext4 => filesystem::check(kind, device, Check::IfDirty).await?,
+            FileSystemKind::Ext4 => {
+                let (dirty, target) = (device.clone(), target.clone());
+                blocking(move || filesystem::replay_ext4(&dirty, &target)).await?;
+                filesystem::check(kind, device, Check::IfDirty).await?;
+            }
             FileSystemKind::Xfs => self.ensure_replayed(of, device, was_shut_down).await?,
         }
         if let Err(error) = mount(kind, device, &target).await {

@@ -8,6 +8,7 @@ use super::spawn_work::blocking;
 use super::{Inner, filesystem};
 use crate::driver::VolumeError;
 use pgstead_lvm::Run;
+use pgstead_types::Bytes;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,6 +34,13 @@ impl Inner {
         let target = self.mount_point(id);
         if let Err(error) = mount(FileSystemKind::Xfs, device, &target).await {
             tracing::warn!(volume = %id, %error, "the file system log of a volume cannot be replayed; looking for the reason");
+            // `xfs_repair` would call the file system damaged, although it only lacks what is still in its log.
+            if self.pool().await?.free() == Bytes(0) {
+                return Err(VolumeError::NotReplayed {
+                    device: device.into(),
+                    source: io::ErrorKind::StorageFull.into(),
+                });
+            }
             filesystem::check(FileSystemKind::Xfs, device, Check::Whole).await?;
             return Err(error);
         }

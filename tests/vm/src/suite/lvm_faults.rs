@@ -8,7 +8,8 @@ use pgstead_lvm::{Lvm, Run};
 use pgstead_types::Bytes;
 use pgstead_types::storage::PoolState;
 use pgstead_volumes::{
-    BackedUp, BallastError, Creation, FileSystemKind, Removed, VolumeError, release_in_group, reserve_in_group,
+    BackedUp, BallastError, Creation, FileSystemKind, NewVolume, Removed, VolumeError, release_in_group,
+    reserve_in_group,
 };
 use std::fs;
 use std::io::ErrorKind;
@@ -190,6 +191,31 @@ pub async fn a_volume_whose_disk_fails_says_so_and_is_back_with_its_disk() {
     run("dmsetup", &["resume", data]).await;
     assert_eq!(bench.driver().open(volume.id).await.expect("its disk is back"), Some(volume.clone()));
     assert!(volume.path.join("synced").exists());
+}
+
+/// The host loses power while its pool is full. The replay of a journal needs new chunks, so it fails until there is room.
+pub async fn a_journal_that_a_full_pool_cannot_replay_is_kept_until_there_is_room() {
+    const DIRS: usize = 2000;
+    for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
+        let mut bench = LvmFixture::soon_full(kind).await;
+        let volume = made(bench.driver(), &NewVolume { size: Some(Bytes(1 << 30)), ..new_volume(1) }).await;
+        rustix::fs::sync();
+        (0..DIRS).for_each(|number| fs::create_dir(volume.path.join(number.to_string())).expect("it has room"));
+        fs::File::open(&volume.path).and_then(|dir| dir.sync_all()).expect("it has room");
+        let device = path(&format!("vol-{}", volume.id)).device();
+        run("dmsetup", &["wipe_table", "--noflush", "--nolockfs", &device.to_string_lossy()]).await;
+        reboot(&mut bench).await;
+        run("lvm", &["lvcreate", "-y", "-V", "2G", "--thin", "-n", "hog", "pgs-test/pool"]).await;
+        let hog = format!("of={}", path("hog").device().display());
+        Run::new("dd").args(["if=/dev/zero", &hog, "bs=1M", "oflag=direct"]).output().await.expect_err("it is full");
+        let opened = bench.driver().open(volume.id).await;
+        run("lvm", &["lvremove", "-y", "pgs-test/hog"]).await;
+        assert_eq!(bench.driver().open(volume.id).await.expect("it has room"), Some(volume.clone()));
+        let kept = (0..DIRS).filter(|number| fs::read_dir(volume.path.join(number.to_string())).is_ok()).count();
+        assert_eq!(kept, DIRS, "{kind:?}");
+        let said = opened.expect_err("its pool was full").to_string();
+        assert!(said.contains("make room in its pool"), "{kind:?}: {said}");
+    }
 }
 
 /// If two volume groups have the configured name, the driver cannot know which is meant, so it uses neither.
