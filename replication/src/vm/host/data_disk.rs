@@ -82,8 +82,7 @@ async fn repair_after_errors(programs: &PostgresPrograms, path: &Path) -> Result
     }
     // A full pool is the usual cause of errors. If `e2fsck` cannot replay all of the journal, it leaves a superblock that no guest mounts.
     let disk = path.to_path_buf();
-    let proved = tokio::task::spawn_blocking(move || prove_room_for_journal(&disk)).await.map_err(failed)?;
-    proved.map_err(|error| failed(format!("needs room to check its file system ({error}); free space in its pool")))?;
+    tokio::task::spawn_blocking(move || prove_room_for_journal(&disk)).await.map_err(failed)??;
     // `e2fsck` also fails after a repair. If errors are left, the guest finds them again.
     let check = programs.tool("e2fsck", ["-p".to_string(), path.display().to_string()]);
     let said = check.deadline(TOOL_TIME_MAX).output().await.err().map(|error| error.to_string());
@@ -92,13 +91,16 @@ async fn repair_after_errors(programs: &PostgresPrograms, path: &Path) -> Result
 }
 
 /// Writes a file of the journal's size, and removes it. The volume's free space would not show that its thin pool is full.
-fn prove_room_for_journal(disk: &Path) -> io::Result<()> {
-    let trial = disk.with_added_extension("room");
-    let size_bytes = calc_journal_mib(calc_size_on(disk.parent().unwrap_or(disk))?.0) << 20;
-    atomic_files::remove(&trial)?;
-    let mut file = fs::create_new(&trial)?;
-    let written = io::copy(&mut io::repeat(1).take(size_bytes), &mut file).and_then(|_| file.sync_all());
-    atomic_files::remove(&trial).and(written)
+fn prove_room_for_journal(disk: &Path) -> Result<(), InstanceError> {
+    let (trial, volume) = (disk.with_added_extension("room"), disk.parent().unwrap_or(disk));
+    let size_mib = calc_journal_mib(calc_size_on(volume).map_err(InstanceError::file("measure", volume))?.0);
+    let written = atomic_files::remove(&trial).and_then(|_| fs::create_new(&trial)).and_then(|mut file| {
+        io::copy(&mut io::repeat(1).take(size_mib << 20), &mut file)?;
+        file.sync_all()
+    });
+    atomic_files::remove(&trial).and(written).map_err(|error| {
+        failed(format!("needs {size_mib} MiB to check its file system ({error}); free space in its pool"))
+    })
 }
 
 async fn create(config: &InstanceConfig, path: &Path) -> Result<(), InstanceError> {
