@@ -5,6 +5,7 @@ use crate::pair::{Pair, value};
 use crate::postgres::Postgres;
 use crate::world::{code, eventually};
 use pgstead_types::Tick;
+use pgstead_types::spec::gateway::PoolMode;
 use rustix::process::Signal;
 use std::time::Duration;
 
@@ -131,6 +132,31 @@ async fn without_a_current_leader_only_readers_without_a_limit_are_served() {
     pair.world.push(|route| (route.leader, route.replicas) = (Some(leader), vec![follower.endpoint()])).await;
     eventually("the gateway distrusts the old leader", async || refusal(&pair).await.as_deref() == Some("57P03")).await;
     assert!(is_on(&reader(&pair, "").await.0, &follower).await);
+}
+
+#[tokio::test]
+async fn a_pooled_reader_moves_to_a_new_standby_that_lagged_at_first() {
+    let mut pair = Pair::start().await;
+    pair.world.push(|route| route.sessions.spec.pool = PoolMode::Transaction).await;
+    let other = pair.leader.start_copy().await;
+    other.sql("select pg_wal_replay_pause()").await;
+    eventually("replay is paused", async || other.sql("select pg_get_wal_replay_pause_state()").await == "paused")
+        .await;
+    pair.connect().await.0.batch_execute("create table notes (n int)").await.unwrap();
+    pair.catch_up().await;
+    let readers = [reader(&pair, "").await.0, reader(&pair, "").await.0];
+    for client in &readers {
+        assert_eq!(value(client, ROWS).await.unwrap(), "0");
+    }
+    pair.world.push(|route| route.replicas.push(other.endpoint())).await;
+    for client in &readers {
+        assert!(is_on(client, &pair.standby).await, "the new standby lacks what the session has seen");
+    }
+    other.sql("select pg_wal_replay_resume()").await;
+    eventually("each standby has a reader", async || {
+        is_on(&readers[0], &other).await != is_on(&readers[1], &other).await
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -21,7 +21,8 @@ use std::time::Duration;
 
 /// A session of the read-only port stays on the leader this long before it looks for a standby again. A look can take 100 ms.
 const LEADER_STAY: Duration = Duration::from_secs(1);
-/// A new standby may be too busy to prove at once that it has what a session has seen. An attempt can take 100 ms.
+/// A new standby may be too busy to prove at once that it has what a session has seen. An attempt waits only 100 ms for that, because it
+/// delays a request. So there are more attempts than for a dedicated session, which moves while it is idle.
 const SPREAD_ATTEMPTS: u8 = 10;
 const SPREAD_AGAIN: Duration = Duration::from_secs(2);
 
