@@ -195,16 +195,21 @@ pub async fn a_volume_whose_disk_fails_says_so_and_is_back_with_its_disk() {
 
 /// The host loses power while its pool is full. The replay of a journal needs new chunks, so it fails until there is room.
 pub async fn a_journal_that_a_full_pool_cannot_replay_is_kept_until_there_is_room() {
-    const DIRS: usize = 2000;
+    // Many more would fill the journal, and the kernel would write them in place.
+    const DIRS: usize = 200;
     for kind in [FileSystemKind::Ext4, FileSystemKind::Xfs] {
         let mut bench = LvmFixture::soon_full(kind).await;
         let volume = made(bench.driver(), &NewVolume { size: Some(Bytes(1 << 30)), ..new_volume(1) }).await;
         rustix::fs::sync();
         (0..DIRS).for_each(|number| fs::create_dir(volume.path.join(number.to_string())).expect("it has room"));
         fs::File::open(&volume.path).and_then(|dir| dir.sync_all()).expect("it has room");
-        let device = path(&format!("vol-{}", volume.id)).device();
-        run("dmsetup", &["wipe_table", "--noflush", "--nolockfs", &device.to_string_lossy()]).await;
+        let lv = path(&format!("vol-{}", volume.id));
+        run("dmsetup", &["wipe_table", "--noflush", "--nolockfs", &lv.device().to_string_lossy()]).await;
         reboot(&mut bench).await;
+        // xfs keeps these directories in chunks that it has already. Beside a snapshot, a write to them needs new ones.
+        if kind == FileSystemKind::Xfs {
+            run("lvm", &["lvcreate", "-y", "-s", "-n", "sharer", &lv.to_string()]).await;
+        }
         run("lvm", &["lvcreate", "-y", "-V", "2G", "--thin", "-n", "hog", "pgs-test/pool"]).await;
         let hog = format!("of={}", path("hog").device().display());
         Run::new("dd").args(["if=/dev/zero", &hog, "bs=1M", "oflag=direct"]).output().await.expect_err("it is full");
@@ -213,7 +218,7 @@ pub async fn a_journal_that_a_full_pool_cannot_replay_is_kept_until_there_is_roo
         assert_eq!(bench.driver().open(volume.id).await.expect("it has room"), Some(volume.clone()));
         let kept = (0..DIRS).filter(|number| fs::read_dir(volume.path.join(number.to_string())).is_ok()).count();
         assert_eq!(kept, DIRS, "{kind:?}");
-        let said = opened.expect_err("its pool was full").to_string();
+        let said = opened.expect_err(kind.as_str()).to_string();
         assert!(said.contains("make room in its pool"), "{kind:?}: {said}");
     }
 }
