@@ -331,7 +331,10 @@ impl Guard {
                 self.has_collector = self.log.has_collector();
                 match self.log.open().and_then(|log| self.tree.start(program, args, log)) {
                     Ok(postmaster) => Some(Reply::Started { postmaster }),
-                    Err(error) => refused(format!("cannot start {}: {error}", program.display())),
+                    Err(error) => {
+                        self.killing |= !self.tree.is_empty();
+                        refused(format!("cannot start {}: {error}", program.display()))
+                    }
                 }
             }
             Request::Stop { mode } => match self.tree.stop(*mode) {

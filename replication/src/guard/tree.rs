@@ -3,6 +3,7 @@
 use super::protocol::{ExitSeen, StopMode};
 use crate::proc::{self, ProcessId};
 use crate::sys;
+use pgstead_types::Tick;
 use rustix::process::{Signal, WaitOptions};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,10 +11,15 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// The guard and the postmaster inherit the daemon's protection from the OOM killer. These variables make Postgres remove it from all other
 /// processes, so that the kernel kills a memory-hungry query before other programs on the host.
 const OOM_SCORE: [(&str, &str); 2] = [("PG_OOM_ADJUST_FILE", "/proc/self/oom_score_adj"), ("PG_OOM_ADJUST_VALUE", "0")];
+
+/// The guard has no lease to enforce while it waits this long for a new postmaster to appear.
+const HIDDEN_TIME_MAX: Duration = Duration::from_secs(3);
+const HIDDEN_PAUSE: Duration = Duration::from_millis(1);
 
 pub struct Tree {
     data_dir: PathBuf,
@@ -50,7 +56,7 @@ impl Tree {
         self.childless && self.strays.is_empty()
     }
 
-    /// Spawns the postmaster. The caller must have checked that no Postgres process is left.
+    /// Spawns the postmaster. The caller must have checked that no Postgres process is left, and must kill what an error leaves.
     #[expect(
         clippy::disallowed_methods,
         reason = "the guard's one program is the postmaster; it has no command module"
@@ -68,10 +74,10 @@ impl Tree {
         let child = command.spawn()?;
         let pid = i32::try_from(child.id()).expect("Linux pids fit an i32");
         // The pid of an unreaped child cannot be reused, so the start time and the pidfd both belong to the postmaster just spawned.
-        let id = ProcessId::of(pid).ok_or_else(|| io::Error::other("the postmaster is not in /proc"))?;
+        self.childless = false;
+        let id = wait_until_visible(pid)?;
         let fd = id.open()?.ok_or_else(|| io::Error::other("the postmaster cannot be opened"))?;
         self.postmaster = Some((id, fd));
-        self.childless = false;
         Ok(id)
     }
 
@@ -152,5 +158,24 @@ impl Tree {
             .extend(here.iter().map(proc::Stat::id).filter(|id| !mine.contains(&id.pid) && !self.strays.contains(id)));
         self.strays = strays;
         Ok(())
+    }
+}
+
+/// A container's `/proc` hides a process that is not dumpable. The guard has changed its user, so its child becomes dumpable only late in
+/// `execve`, after `spawn` may have returned.
+#[expect(clippy::disallowed_methods, reason = "the kernel has no event for this, and the guard has no runtime")]
+fn wait_until_visible(pid: i32) -> io::Result<ProcessId> {
+    let begun = Tick::now();
+    loop {
+        let is_late = Tick::now().since(begun) > HIDDEN_TIME_MAX;
+        match ProcessId::of(pid) {
+            Some(id) => return Ok(id),
+            None if is_late => {
+                return Err(io::Error::other(
+                    "the postmaster is not in /proc; its user must be able to read the program",
+                ));
+            }
+            None => std::thread::sleep(HIDDEN_PAUSE),
+        }
     }
 }

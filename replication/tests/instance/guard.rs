@@ -201,6 +201,29 @@ async fn a_process_seen_in_the_data_directory_is_tracked_after_it_leaves_the_dir
     assert_eq!(leaving.try_wait().unwrap().and_then(|status| status.signal()), Some(Signal::KILL.as_raw()));
 }
 
+/// Every postmaster is hidden from a container's `/proc` for a moment. A shell that its user may not read stays so until it runs a program.
+#[tokio::test]
+async fn a_hidden_postmaster_is_awaited_and_one_that_stays_hidden_is_killed() {
+    use std::os::unix::fs::PermissionsExt;
+    let Some(cluster) = Cluster::isolated() else { return };
+    let member = cluster.leader(1, &[], 0).await;
+    member.stop().await;
+    let shell = member.instance.config().run_dir.join("hidden");
+    std::fs::copy("/bin/sh", &shell).unwrap();
+    std::fs::set_permissions(&shell, std::fs::Permissions::from_mode(0o711)).unwrap();
+    let guard = member.instance.ensure_guard().await.unwrap();
+    let start = async |script: &str| guard.start(shell.clone(), vec!["-c".to_string(), script.to_string()]).await;
+
+    let refusal = start("sleep 1000; true").await.unwrap_err().to_string();
+    assert!(refusal.contains("is not in /proc"), "{refusal}");
+    let is_empty = async || proc::descendants_of(guard.process().pid).unwrap().is_empty().then_some(());
+    until("the guard has killed what it cannot watch", is_empty).await;
+
+    let postmaster = start("sleep 0.1; exec sleep 1000").await.unwrap();
+    assert_eq!(guard.status().await.unwrap().postmaster, Some(postmaster));
+    member.instance.fence().await.unwrap();
+}
+
 #[tokio::test]
 async fn the_guard_outlives_its_client_and_a_second_guard_is_refused() {
     replace_guards(Cluster::new()).await;
