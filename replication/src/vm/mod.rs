@@ -6,6 +6,7 @@
 
 mod any_data;
 mod any_instance;
+mod disk_state;
 mod guest;
 mod host;
 mod methods;

@@ -18,8 +18,10 @@ const EXT4_AT: usize = 1024;
 const EXT4_MAGIC: [u8; 2] = [0x53, 0xef];
 /// The flag for 64-bit block numbers in ext4's `s_feature_incompat`.
 const EXT4_64BIT: u32 = 0x80;
-/// The flag in the same field for a journal that is not replayed yet.
-const EXT4_RECOVER: u8 = 0x4;
+/// The offset of that field in the superblock, and its bit for a journal that is not replayed yet.
+const EXT4_RECOVER: (usize, u8) = (0x60, 0x4);
+/// The offset of `s_state`, and its bit for errors.
+const EXT4_ERRORS: (usize, u8) = (0x3a, 0x2);
 
 /// The time limit for `e2fsck` and `xfs_repair`, which read much of a large file system after a crash.
 const CHECK_DEADLINE: Duration = Duration::from_secs(3600);
@@ -182,16 +184,26 @@ fn read_superblock(device: &Path) -> io::Result<[u8; SUPERBLOCK_END]> {
 }
 
 /// Lets the kernel replay an ext4 journal, because it keeps the journal if a write fails. `e2fsck` would discard the journal then.
-/// The mount is read-only, so one that a crash leaves behind counts as stopped, and is checked.
-pub fn replay_ext4(device: &Path, target: &Path) -> Result<(), VolumeError> {
-    let superblock = read_superblock(device).map_err(VolumeError::io("check the file system on", device))?;
-    if blocks(FileSystemKind::Ext4, &superblock).is_none() || superblock[EXT4_AT + 0x60] & EXT4_RECOVER == 0 {
-        return Ok(());
+/// The mount is read-only, so one that a crash leaves behind counts as stopped, and is checked. Returns whether errors are recorded.
+pub fn replay_ext4(device: &Path, target: &Path) -> Result<bool, VolumeError> {
+    use rustix::io::Errno;
+    let has = |(offset, bit): (usize, u8)| {
+        let superblock = read_superblock(device).map_err(VolumeError::io("check the file system on", device))?;
+        Ok(blocks(FileSystemKind::Ext4, &superblock).is_some() && superblock[EXT4_AT + offset] & bit != 0)
+    };
+    if has(EXT4_RECOVER)? {
+        super::create_dir(target)?;
+        let flags = MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID;
+        mount(device, target, "ext4", flags, None).map_err(|errno| match errno {
+            Errno::UCLEAN | Errno::BADMSG => VolumeError::Damaged {
+                device: device.into(),
+                said: format!("its mount fails with {errno} (see `dmesg`)"),
+            },
+            _ => VolumeError::NotReplayed { device: device.into(), source: errno.into() },
+        })?;
+        unmount_from(target)?;
     }
-    super::create_dir(target)?;
-    mount(device, target, "ext4", MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID, None)
-        .map_err(|errno| VolumeError::NotReplayed { device: device.into(), source: errno.into() })?;
-    unmount_from(target).map(drop)
+    has(EXT4_ERRORS)
 }
 
 /// Reads the block count and block size from a superblock. The ext4 superblock starts at byte 1024 and is little-endian (see the kernel's

@@ -57,10 +57,7 @@ impl Inner {
             // it.
             Some(MountedAs::Stopped) => {
                 let said = "its file system takes no writes after an error";
-                let pool = self.pool().await?;
-                if pool.free() == Bytes(0) {
-                    return Err(unusable(of, format!("{said}, and its pool has no room to repair it")));
-                }
+                self.require_room_to_repair(of, said).await?;
                 if let Err(error) = self.unmount(of).await {
                     return Err(unusable(of, format!("{said}, and is in use ({error})")));
                 }
@@ -72,7 +69,9 @@ impl Inner {
         match kind {
             FileSystemKind::Ext4 => {
                 let (dirty, target) = (device.clone(), target.clone());
-                blocking(move || filesystem::replay_ext4(&dirty, &target)).await?;
+                if blocking(move || filesystem::replay_ext4(&dirty, &target)).await? {
+                    self.require_room_to_repair(of, "its file system has errors").await?;
+                }
                 filesystem::check(kind, device, Check::IfDirty).await?;
             }
             FileSystemKind::Xfs => self.ensure_replayed(of, device, was_shut_down).await?,
@@ -80,6 +79,7 @@ impl Inner {
         if let Err(error) = mount(kind, device, &target).await {
             // After a failed mount, force a full file system check and try again: the file system may be damaged although it is marked
             // clean.
+            self.require_room_to_repair(of, &format!("it cannot be mounted ({error})")).await?;
             filesystem::check(kind, device, Check::Whole).await?;
             tracing::warn!(volume = %of, %error, "a volume could not be mounted at first; trying again");
             mount(kind, device, &target).await?;
@@ -87,6 +87,14 @@ impl Inner {
         tracing::info!(volume = %of, at = %target.display(), "mounted a volume");
         self.ensure_grown(&piece, device).await;
         Ok(attached.device)
+    }
+
+    /// A repair has no journal, so it must not begin where its writes would fail.
+    async fn require_room_to_repair(&self, of: PartId, fault: &str) -> Result<(), VolumeError> {
+        if self.pool().await?.free() == Bytes(0) {
+            return Err(unusable(of, format!("{fault}, and its pool has no room to repair it")));
+        }
+        Ok(())
     }
 
     /// Probes whether a mounted file system has shut down. A probe that times out counts as healthy, because xfs blocks in a full pool and

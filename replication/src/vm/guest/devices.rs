@@ -2,6 +2,7 @@
 
 use crate::atomic_files;
 use crate::instance::InstanceConfig;
+use crate::vm::disk_state::DiskState;
 use crate::vm::wire::{BOOT_DISK, Boot, DATA_DISK, GUEST_IMAGE, GUEST_MODULES, IMAGE_DISK, copies_of, volume_of};
 use pgstead_types::Bytes;
 use rustix::mount::{MountFlags, mount, mount_bind, mount_move};
@@ -67,6 +68,13 @@ pub fn mount_disks(config: &InstanceConfig) -> io::Result<()> {
     // The kernel sends no flush to a disk that claims to have no cache.
     if fs::read_to_string(facts.join("queue/write_cache"))?.trim() != "write back" {
         return Err(io::Error::other("the data disk takes no flushes"));
+    }
+    if DiskState::of(&File::open(&device)?)? == DiskState::NeedsReplay {
+        mount(&device, DATA_MOUNT, "ext4", HARMLESS | MountFlags::RDONLY, None).map_err(|error| {
+            io::Error::other(format!("the journal cannot be replayed ({error}); does the pool have room?"))
+        })?;
+        rustix::mount::unmount(DATA_MOUNT, rustix::mount::UnmountFlags::empty())?;
+        return Err(io::Error::other("the data disk had errors; its journal is replayed, and the next boot follows"));
     }
     mount(device, DATA_MOUNT, "ext4", HARMLESS | MountFlags::NOATIME, c"discard,noinit_itable,errors=panic")?;
     let (own, volume) = (Path::new(DATA_MOUNT).join("volume"), volume_of(config));

@@ -94,6 +94,7 @@ async fn main() -> ExitCode {
         metadata_that_is_full_keeps_what_was_synced_and_goes_on_when_it_was_repaired,
         a_volume_whose_disk_fails_says_so_and_is_back_with_its_disk,
         a_journal_that_a_full_pool_cannot_replay_is_kept_until_there_is_room,
+        a_file_system_with_errors_is_not_repaired_in_a_full_pool_after_a_reboot,
         two_groups_with_one_name_are_refused_until_one_has_another,
         files_of_others_below_a_mount_are_kept,
         ballast_gives_a_full_pool_room_when_a_person_says_so,

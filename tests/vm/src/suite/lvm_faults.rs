@@ -210,9 +210,7 @@ pub async fn a_journal_that_a_full_pool_cannot_replay_is_kept_until_there_is_roo
         if kind == FileSystemKind::Xfs {
             run("lvm", &["lvcreate", "-y", "-s", "-n", "sharer", &lv.to_string()]).await;
         }
-        run("lvm", &["lvcreate", "-y", "-V", "2G", "--thin", "-n", "hog", "pgs-test/pool"]).await;
-        let hog = format!("of={}", path("hog").device().display());
-        Run::new("dd").args(["if=/dev/zero", &hog, "bs=1M", "oflag=direct"]).output().await.expect_err("it is full");
+        fill_pool().await;
         let opened = bench.driver().open(volume.id).await;
         run("lvm", &["lvremove", "-y", "pgs-test/hog"]).await;
         assert_eq!(bench.driver().open(volume.id).await.expect("it has room"), Some(volume.clone()));
@@ -221,6 +219,26 @@ pub async fn a_journal_that_a_full_pool_cannot_replay_is_kept_until_there_is_roo
         let said = opened.expect_err(kind.as_str()).to_string();
         assert!(said.contains("make room in its pool"), "{kind:?}: {said}");
     }
+}
+
+pub async fn a_file_system_with_errors_is_not_repaired_in_a_full_pool_after_a_reboot() {
+    let mut bench = LvmFixture::soon_full(FileSystemKind::Ext4).await;
+    let volume = made(bench.driver(), &new_volume(1)).await;
+    run("umount", &[&volume.path.parent().expect("a mount").to_string_lossy()]).await;
+    run("debugfs", &["-w", "-R", "ssv state 3", &path(&format!("vol-{}", volume.id)).device().to_string_lossy()]).await;
+    fill_pool().await;
+    run("lvm", &["vgchange", "-an", group().as_str()]).await;
+    bench.reopen().await;
+    let said = bench.driver().open(volume.id).await.expect_err("its pool is full").to_string();
+    assert!(said.contains("has errors, and its pool has no room"), "{said}");
+    run("lvm", &["lvremove", "-y", "pgs-test/hog"]).await;
+    assert_eq!(bench.driver().open(volume.id).await.expect("it has room"), Some(volume));
+}
+
+async fn fill_pool() {
+    run("lvm", &["lvcreate", "-y", "-V", "2G", "--thin", "-n", "hog", "pgs-test/pool"]).await;
+    let hog = format!("of={}", path("hog").device().display());
+    Run::new("dd").args(["if=/dev/zero", &hog, "bs=1M", "oflag=direct"]).output().await.expect_err("it is full");
 }
 
 /// If two volume groups have the configured name, the driver cannot know which is meant, so it uses neither.

@@ -151,6 +151,31 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "it boots microVMs"]
+    async fn a_disk_with_errors_is_replayed_by_its_guest_and_keeps_its_commits() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
+        bed.run_command(&format!("cluster create app --members 1 {IN_VM}")).await?;
+        bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
+        bed.insert(1).await?;
+        let (monitor, epoch) = (bed.postmaster("app", 1).await?, bed.client()?.cluster("app").await?.epoch);
+        let disk = disk_of(&monitor)?.display().to_string();
+        bed.kill_daemon(1)?;
+        ensure!(monitor.signal(Signal::KILL) && wait_until_gone(&[monitor], SOON).is_empty());
+        run_blocking(Path::new("/sbin/debugfs"), &["-w", "-R", "ssv state 3", &disk])?.output()?;
+        bed.start_daemon(1)?;
+        bed.leader_after("app", epoch).await?;
+        bed.wait_healthy("app", LATER).await?;
+        bed.has_rows("app", "1").await?;
+        bed.expect_output("logs app", &["its journal is replayed"]).await?;
+        let superblock = run_blocking(Path::new("/sbin/dumpe2fs"), &["-h", &disk])?.output()?;
+        ensure!(!superblock.contains("with errors"), "{superblock}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
     async fn a_killed_or_frozen_leader_is_replaced_and_nothing_is_lost() -> anyhow::Result<()> {
         if !can_run()? {
             return Ok(());
