@@ -4,7 +4,8 @@ use super::protocol::{ExitSeen, StopMode};
 use crate::proc::{self, ProcessId};
 use crate::sys;
 use pgstead_types::Tick;
-use rustix::process::{Signal, WaitOptions};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -19,7 +20,7 @@ const OOM_SCORE: [(&str, &str); 2] = [("PG_OOM_ADJUST_FILE", "/proc/self/oom_sco
 
 /// The guard has no lease to enforce while it waits this long for a new postmaster to appear.
 const HIDDEN_TIME_MAX: Duration = Duration::from_secs(3);
-const HIDDEN_PAUSE: Duration = Duration::from_millis(1);
+const HIDDEN_PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
 
 pub struct Tree {
     data_dir: PathBuf,
@@ -72,11 +73,8 @@ impl Tree {
             .stderr(log);
         sys::quit_when_parent_dies(&mut command);
         let child = command.spawn()?;
-        let pid = i32::try_from(child.id()).expect("Linux pids fit an i32");
-        // The pid of an unreaped child cannot be reused, so the start time and the pidfd both belong to the postmaster just spawned.
         self.childless = false;
-        let id = wait_until_visible(pid)?;
-        let fd = id.open()?.ok_or_else(|| io::Error::other("the postmaster cannot be opened"))?;
+        let (id, fd) = wait_until_visible(Pid::from_child(&child))?;
         self.postmaster = Some((id, fd));
         Ok(id)
     }
@@ -134,7 +132,7 @@ impl Tree {
         // and the pid of an unreaped child cannot be reused.
         let children = std::fs::read_to_string(format!("/proc/self/task/{me}/children")).unwrap_or_default();
         let children = children.split_whitespace().filter_map(|pid| pid.parse().ok()).filter(|pid| !is_spared(*pid));
-        for child in children.filter_map(rustix::process::Pid::from_raw) {
+        for child in children.filter_map(Pid::from_raw) {
             let _gone = rustix::process::kill_process(child, Signal::KILL);
         }
         for process in proc::descendants_of(me)?.iter().filter(|process| !is_spared(process.pid)) {
@@ -163,19 +161,18 @@ impl Tree {
 
 /// A container's `/proc` hides a process that is not dumpable. The guard has changed its user, so its child becomes dumpable only late in
 /// `execve`, after `spawn` may have returned.
-#[expect(clippy::disallowed_methods, reason = "the kernel has no event for this, and the guard has no runtime")]
-fn wait_until_visible(pid: i32) -> io::Result<ProcessId> {
-    let begun = Tick::now();
+fn wait_until_visible(child: Pid) -> io::Result<(ProcessId, OwnedFd)> {
+    // The pid of an unreaped child cannot be reused, so the start time and the pidfd both belong to the postmaster just spawned.
+    let (fd, begun) = (pidfd_open(child, PidfdFlags::empty())?, Tick::now());
     loop {
         let is_late = Tick::now().since(begun) > HIDDEN_TIME_MAX;
-        match ProcessId::of(pid) {
-            Some(id) => return Ok(id),
-            None if is_late => {
-                return Err(io::Error::other(
-                    "the postmaster is not in /proc; its user must be able to read the program",
-                ));
-            }
-            None => std::thread::sleep(HIDDEN_PAUSE),
+        if let Some(id) = ProcessId::of(child.as_raw_nonzero().get()) {
+            return Ok((id, fd));
         }
+        if is_late {
+            return Err(io::Error::other("the postmaster is not in /proc; its user must be able to read the program"));
+        }
+        // The kernel has an event only for the child's exit.
+        let _interrupted = poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&HIDDEN_PAUSE));
     }
 }

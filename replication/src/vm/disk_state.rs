@@ -1,6 +1,6 @@
 //! The two flags in the superblock of a guest's ext4 that say who must act before it is used: the guest's kernel, or the host's `e2fsck`.
 
-use std::fs::File;
+use pgstead_nofollow::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 

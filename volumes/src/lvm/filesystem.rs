@@ -192,7 +192,6 @@ pub fn replay_ext4(device: &Path, target: &Path) -> Result<bool, VolumeError> {
         Ok(blocks(FileSystemKind::Ext4, &superblock).is_some() && superblock[EXT4_AT + offset] & bit != 0)
     };
     if has(EXT4_RECOVER)? {
-        super::create_dir(target)?;
         let flags = MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID;
         mount(device, target, "ext4", flags, None).map_err(|errno| match errno {
             Errno::UCLEAN | Errno::BADMSG => VolumeError::Damaged {

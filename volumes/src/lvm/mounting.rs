@@ -69,7 +69,8 @@ impl Inner {
         match kind {
             FileSystemKind::Ext4 => {
                 let (dirty, target) = (device.clone(), target.clone());
-                if blocking(move || filesystem::replay_ext4(&dirty, &target)).await? {
+                let replay = move || create_dir(&target).and_then(|()| filesystem::replay_ext4(&dirty, &target));
+                if blocking(replay).await? {
                     self.require_room_to_repair(of, "its file system has errors").await?;
                 }
                 filesystem::check(kind, device, Check::IfDirty).await?;
