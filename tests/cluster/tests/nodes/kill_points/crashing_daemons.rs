@@ -94,6 +94,11 @@ impl<'a> CrashingDaemons<'a> {
                     let asked = client.switchover("app", &Default::default(), None).await.map(|_| ());
                     Err(format!("nobody died at {missing:?}; another switchover was asked for: {asked:?}"))
                 }
+                // An election after the old leader's return begins with a full sync set, which then needs no update.
+                Ok(()) if !missing.is_empty() && self.operation == Operation::Failover => {
+                    let missed = format!("nobody died at {missing:?}");
+                    Err(format!("{missed}; another failover was made: {:?}", self.fail_over_again().await))
+                }
                 state => {
                     Err(format!("nobody died at {missing:?}; {asked} deaths asked for, {seen} seen; it is {state:?}"))
                 }
@@ -110,6 +115,17 @@ impl<'a> CrashingDaemons<'a> {
         let client = self.bed.client()?;
         let answers = async || client.clusters().await.map(|_| ()).map_err(|error| error.to_string());
         self.bed.wait_for("a node answers", SOON, answers).await
+    }
+
+    /// Kills the leader's node until another member leads. The node keeps its marker files.
+    async fn fail_over_again(&mut self) -> anyhow::Result<()> {
+        let leader = self.bed.leader_node("app").await?;
+        self.restart_dead()?;
+        self.bed.kill_node(leader)?;
+        self.nodes.retain(|number| *number != leader);
+        let replaced = self.until_another_leads(leader).await;
+        self.nodes.push(leader);
+        self.start(leader).and(replaced)
     }
 
     /// Repeats an API request until it is accepted. A crash may lose the response, so the error codes in `accepted` also count as success.
