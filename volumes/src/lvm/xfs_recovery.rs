@@ -34,7 +34,7 @@ impl Inner {
         let target = self.mount_point(id);
         if let Err(error) = mount(FileSystemKind::Xfs, device, &target).await {
             tracing::warn!(volume = %id, %error, "the file system log of a volume cannot be replayed; looking for the reason");
-            // `xfs_repair` would call the file system damaged, although it only lacks what is still in its log.
+            // The kernel could not replay the xfs journal on a full pool. `xfs_repair` ignores that journal, and would report false damage.
             if self.pool().await?.free() == Bytes(0) {
                 return Err(VolumeError::NotReplayed {
                     device: device.into(),
