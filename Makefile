@@ -84,6 +84,13 @@ drill: ## Run the library of drills on this machine, as root, and print each wri
 	@scripts/setup.sh build postgres faults
 	@PGSTEAD_REPORT=target/drill ci/drill.sh --all
 
+.PHONY: drill-random
+drill-random: ## Run random faults on real Postgres for MINUTES from SEED, as root, and keep a drill file of each failure
+	@scripts/setup.sh build postgres faults
+	@$(if $(PGSTEAD_BIN),,$(BUILD_DEBUG))
+	@$(or $(PGSTEAD_BIN),target/debug/pgstead) drill random --minutes $(MINUTES) --seed $(SEED) --keep-going \
+		--report target/drill-random $(if $(POSTGRES_BIN),--postgres-bin $(POSTGRES_BIN))
+
 MUTANTS ?=
 MUTANT_SEEDS ?= 10000
 .PHONY: sim-mutants

@@ -3,6 +3,7 @@
 use crate::drill::losses::Loss;
 use crate::host::keeper::Kept;
 use crate::measure::Limit;
+use crate::random::kinds::Kind;
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
 use std::path::PathBuf;
@@ -18,6 +19,11 @@ pub enum Commands {
         pgstead drill run host-lost --command 'make e2e' --report drill-report\n  \
         pgstead drill run --all --short --skip-unsupported\n  pgstead drill run ten-switchovers --cluster app")]
     Run(RunArgs),
+    /// Draw faults at random, and run them on a throwaway cluster on this machine. Exits with 1 if a round fails
+    #[command(after_help = "Examples:\n  pgstead drill random --minutes 30 --seed 7\n  \
+        pgstead drill random --minutes 600 --keep-going --report drill-report\n  \
+        pgstead drill random --only damaged-wal,older-disk --rounds 10")]
+    Random(RandomArgs),
     /// List the drills of the library
     List,
     /// Check and print a drill, or print the verdict of a saved report
@@ -77,6 +83,9 @@ pub struct RunArgs {
     /// The directory with the Postgres programs of a throwaway cluster. Repeat it for a drill that upgrades [default: those that packages have installed]
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     pub postgres_bin: Vec<PathBuf>,
+    /// Run the nodes of a throwaway cluster from this build of pgstead [default: this program]
+    #[arg(long, value_name = "FILE", conflicts_with = "cluster")]
+    pub node_binary: Option<PathBuf>,
     /// Run the members of a throwaway cluster as a process, in a container or in a vm. The last two need root [default: as the drill says]
     #[arg(long, value_name = "HOW", value_parser = pgstead_cli::parse_runtime, conflicts_with = "cluster")]
     pub runtime: Option<pgstead_types::spec::Runtime>,
@@ -93,6 +102,43 @@ pub struct RunArgs {
     pub application: ApplicationArgs,
     #[command(flatten)]
     pub real: RealArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct RandomArgs {
+    /// Begin no further round after this many minutes
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    pub minutes: u32,
+    /// Draw the faults from this number. The same seed gives the same rounds [default: taken from the clock]
+    #[arg(long, value_name = "S")]
+    pub seed: Option<u64>,
+    /// Stop after this many rounds, if the time has not ended before
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: Option<u32>,
+    /// Begin with this round of the seed
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub first_round: u32,
+    /// Run only the rounds of these kinds
+    #[arg(long, value_name = "KIND,…", value_delimiter = ',')]
+    pub only: Vec<Kind>,
+    /// Go on after a failed round, on a new cluster
+    #[arg(long)]
+    pub keep_going: bool,
+    /// Leave out the rounds that this machine cannot run, instead of refusing all
+    #[arg(long)]
+    pub skip_unsupported: bool,
+    /// Replace an expectation of every round, such as outage=30s; may be repeated
+    #[arg(long, value_name = "NAME=LIMIT")]
+    pub expect: Vec<Limit>,
+    /// Write the report, and each failed round's drill file and logs, into this directory
+    #[arg(long, value_name = "DIR")]
+    pub report: Option<PathBuf>,
+    /// The directory with the Postgres programs [default: the newest version that a package has installed]
+    #[arg(long, value_name = "DIR")]
+    pub postgres_bin: Option<PathBuf>,
+    /// Run the nodes from this build of pgstead [default: this program]
+    #[arg(long, value_name = "FILE")]
+    pub node_binary: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]

@@ -18,10 +18,12 @@ pub enum Measure {
     LeaderChanges,
     Restore,
     CommandFailures,
+    Outage,
+    FalseHealthy,
 }
 
 impl Measure {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::WriteGap,
         Self::ClientGap,
         Self::RowsLost,
@@ -31,6 +33,8 @@ impl Measure {
         Self::LeaderChanges,
         Self::Restore,
         Self::CommandFailures,
+        Self::Outage,
+        Self::FalseHealthy,
     ];
 
     /// Its key, and what it means.
@@ -45,6 +49,8 @@ impl Measure {
             Self::LeaderChanges => ("leader_changes", "Changes of leader"),
             Self::Restore => ("restore", "Time to restore"),
             Self::CommandFailures => ("command_failures", "Failed runs of the command"),
+            Self::Outage => ("outage", "Longest outage with a safe way to write"),
+            Self::FalseHealthy => ("false_healthy", "Longest time healthy while new clients failed"),
         }
     }
     pub const fn key(self) -> &'static str {
@@ -103,9 +109,12 @@ impl Limit {
             format!("{key:?} is not measured; expected one of {}", Measure::ALL.map(Measure::key).join(", "))
         })?;
         let most = match measure {
-            Measure::WriteGap | Measure::ClientGap | Measure::Recovery | Measure::Restore => {
-                parse_duration(value)?.into()
-            }
+            Measure::WriteGap
+            | Measure::ClientGap
+            | Measure::Recovery
+            | Measure::Restore
+            | Measure::Outage
+            | Measure::FalseHealthy => parse_duration(value)?.into(),
             _ => {
                 Amount::Count(value.parse().map_err(|_| format!("{key} is {value:?}; expected a whole number from 0"))?)
             }

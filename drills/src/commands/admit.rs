@@ -106,6 +106,9 @@ pub fn on_this_machine(mut drill: Drill, args: &RunArgs) -> Result<Admitted, Fai
         None => {}
     }
     let mut unsupported = throwaway::unsupported(&drill);
+    if args.all && drill.is_harsh() && drill.spec.is_isolated() {
+        return Ok(Admitted { drill, skipped: unsupported });
+    }
     if let Some(why) = unsupported.take_if(|_| drill.lines_are_optional && !drill.lines.is_empty()) {
         drill.lines = Lines::default();
         unsupported = throwaway::unsupported(&drill);

@@ -1,6 +1,7 @@
 //! The commands under `pgstead drill`.
 
 mod admit;
+mod random;
 mod series;
 
 use crate::args::Commands;
@@ -21,6 +22,7 @@ pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
         |work: &dyn Fn(&mut Screen<'_>) -> Result<(), Failure>| Screen::with_real(global.output, work).map(|()| 0);
     let status = match command {
         Commands::Run(args) => on_screen(&|screen| series::run(args, global, screen)),
+        Commands::Random(args) => on_screen(&|screen| random::run(args, screen)),
         Commands::List => on_screen(&list),
         Commands::Show { what } => on_screen(&|screen| show(what, screen)),
         Commands::Compare { old, new, tolerance } => {
@@ -44,7 +46,8 @@ fn listed(asked: &str) -> Result<Listed, Failure> {
     let (drill, text) = read(asked)?;
     check_drill(&drill).and_then(|()| check_throwaway(&drill)).map_err(|mistake| refusal(asked, mistake))?;
     let needs_root = drill.needs_root();
-    let throwaway_only = drill.has(Action::is_throwaway_only) || drill.faults.iter().any(|fault| fault.adds_member);
+    let throwaway_only =
+        drill.has(Action::is_throwaway_only) || drill.faults.iter().any(|fault| fault.adds_member || fault.is_harsh());
     Ok(Listed { name: drill.name, description: drill.description, needs_root, throwaway_only, text })
 }
 

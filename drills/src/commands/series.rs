@@ -18,9 +18,7 @@ use pgstead_types::WallTime;
 
 pub fn run(args: &RunArgs, global: &GlobalArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let drills = admit::drills(args)?;
-    // The clients have a thread to themselves, so that nothing the runner does looks like a write gap.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    runtime.map_err(|error| Failure::failed(format!("no event loop could be created: {error}")))?.block_on(async {
+    runtime()?.block_on(async {
         let Some(cluster) = &args.real.cluster else {
             let all =
                 drills.into_iter().map(|drill| admit::on_this_machine(drill, args)).collect::<Result<Vec<_>, _>>()?;
@@ -34,6 +32,12 @@ pub fn run(args: &RunArgs, global: &GlobalArgs, screen: &mut Screen<'_>) -> Resu
         let all = admit::on_real_cluster(drills, args, &mut real, screen).await?;
         in_turn(&all, args, Some(&real), screen).await
     })
+}
+
+/// The clients have a thread to themselves, so that nothing the runner does looks like a write gap.
+pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    runtime.map_err(|error| Failure::failed(format!("no event loop could be created: {error}")))
 }
 
 async fn in_turn(
@@ -111,6 +115,7 @@ async fn on_throwaway(drill: &Drill, args: &RunArgs, interrupt: &Interrupt) -> a
     let verdict = async {
         let software = crate::stage::throwaway::Software {
             postgres_bin: &args.postgres_bin,
+            node_binary: args.node_binary.as_deref(),
             image_file: args.image_file.as_deref(),
             vm_kernel_and_modules: args.vm_kernel.as_deref().zip(args.vm_modules.as_deref()),
         };
@@ -133,7 +138,7 @@ async fn on_throwaway(drill: &Drill, args: &RunArgs, interrupt: &Interrupt) -> a
 }
 
 /// Trouble with cleaning up does not change the verdict.
-fn warn(drill: &Drill, done: anyhow::Result<()>) {
+pub fn warn(drill: &Drill, done: anyhow::Result<()>) {
     if let Err(why) = done {
         say(drill, &format!("warning: {why:#}"));
     }

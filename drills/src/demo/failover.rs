@@ -32,6 +32,8 @@ pub async fn show(scene: &mut Scene<'_>, writers: &Writers) -> anyhow::Result<Du
         peers: Vec::new(),
         ports: Vec::new(),
         delay_ms: 0,
+        signal: None,
+        whole_host: false,
     };
     let mut fault = Held::default();
     fault.order(name, &scene.nodes.injector(name), &order).await?;

@@ -74,7 +74,12 @@ async fn until_stopped(args: &DemoArgs) -> Result<(), Failure> {
             "pgstead: a Postgres cluster that survives the loss of its leader's whole node, on this one machine.",
         );
         narrator.heading("Three nodes, each with its own address, directory and processes, in a zone of its own");
-        let software = Software { postgres_bin: &args.postgres_bin, image_file: None, vm_kernel_and_modules: None };
+        let software = Software {
+            postgres_bin: &args.postgres_bin,
+            node_binary: None,
+            image_file: None,
+            vm_kernel_and_modules: None,
+        };
         let deployment: Deployment = nodes.start_nodes(&drill, software, &|line| narrator.typed(line)).await?;
         let mut scene = Scene { nodes: &nodes, deployment: &deployment, narrator: &mut narrator };
         scene.run(&["status"]).await?;

@@ -15,29 +15,38 @@ pub fn names(hit: &Hit) -> String {
     hit.iter().cloned().collect::<Vec<_>>().join(", ")
 }
 
-pub fn aim(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
+/// Whether the cluster survives their loss or not.
+pub fn targets(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
     let mut hit = Hit::new();
     for aim in &fault.on {
         hit.extend(find(*aim, spread, &hit)?.into_iter().map(|host| host.name.clone()));
     }
+    let action = fault.action;
+    if !action.takes_host() {
+        if fault.on.contains(&Aim::Quorum) {
+            return Err(format!("{action} does not affect the quorum; aim it at the leader or a standby"));
+        }
+        hit.retain(|name| spread.hosts.iter().any(|host| host.name == *name && host.part != Part::NoMember));
+    }
+    Ok(hit)
+}
+
+pub fn serves_while_slow(fault: &Fault) -> bool {
+    fault.action == Action::SlowDisk && fault.delay <= SERVING_DELAY_MAX
+}
+
+pub fn aim(fault: &Fault, spread: &Spread) -> Result<Hit, String> {
+    let hit = targets(fault, spread)?;
     other_end(fault, spread, &hit)?;
     if let Some(region) = &fault.to_region {
         let has_member = spread.hosts.iter().any(|host| host.place.region == *region && host.part != Part::NoMember);
         return has_member.then_some(hit).ok_or(format!("region {region} has no member; name another one in `to`"));
     }
-    match fault.action {
-        Action::Switchover => return find(Aim::Standby, spread, &hit).map(|_| hit),
-        action if !action.takes_host() && fault.on.contains(&Aim::Quorum) => {
-            return Err(format!("{action} does not affect the quorum; aim it at the leader or a standby"));
-        }
-        action if !action.takes_host() => {
-            hit.retain(|name| spread.hosts.iter().any(|host| host.name == *name && host.part != Part::NoMember));
-        }
-        _ => {}
+    if fault.action == Action::Switchover {
+        return find(Aim::Standby, spread, &hit).map(|_| hit);
     }
     // A slow member still serves, and a killed Postgres is started again at once.
-    let is_slow = fault.action == Action::SlowDisk && fault.delay <= SERVING_DELAY_MAX;
-    if is_slow || (fault.action == Action::KillPostmaster && hit.len() == 1) {
+    if serves_while_slow(fault) || (fault.action == Action::KillPostmaster && hit.len() == 1) {
         return Ok(hit);
     }
     survived(spread, &hit).map(|_| hit)
@@ -76,6 +85,11 @@ fn find<'a>(aim: Aim, spread: &'a Spread, taken: &Hit) -> Result<Vec<&'a Host>, 
         Aim::LeaderZone => (leader, Survive::Zone),
         Aim::LeaderRegion => (leader, Survive::Region),
         Aim::Standby => standby(Survive::Host)?,
+        Aim::OtherStandby => {
+            let first = find(Aim::Standby, spread, &Hit::new())?.into_iter().map(|host| host.name.clone());
+            return find(Aim::Standby, spread, &first.collect());
+        }
+        Aim::All => return Ok(spread.hosts.iter().collect()),
         Aim::StandbyZone => standby(Survive::Zone)?,
         Aim::StandbyRegion => standby(Survive::Region)?,
         Aim::HomeRegion => {

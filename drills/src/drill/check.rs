@@ -1,6 +1,7 @@
 //! Refuses, before anything is started, a drill that could not pass.
 
 use super::aim::aim;
+use super::groups::{aim_group, groups, plain};
 use super::parts::{Action, Aim, Drill, Fault, Mistake};
 use crate::measure::{Amount, Measure};
 use pgstead_core::{Facts, PlacementRequest, place, voters_to_survive};
@@ -93,7 +94,7 @@ fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
             (Measure::WriteGap | Measure::ClientGap, _) if is_silent && most <= SILENCE_MIN.into() => {
                 format!("a silent leader is suspected after {SILENCE_MIN:?} at the earliest")
             }
-            (Measure::WriteGap | Measure::ClientGap, _) if most <= between_writes.into() => {
+            (Measure::WriteGap | Measure::ClientGap | Measure::Outage, _) if most <= between_writes.into() => {
                 format!("a client writes only every {between_writes:?}")
             }
             (Measure::LeaderChanges, _) if most < changes.into() => format!("the faults cause at least {changes}"),
@@ -115,7 +116,11 @@ fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
 /// Every fault, against the cluster as it stands.
 pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
     let loses_nothing = matches!(drill.limits.get(&Measure::RowsLost), Some((Amount::Count(0), _)));
-    for fault in &drill.faults {
+    for group in groups(&drill.faults) {
+        let Some(fault) = plain(group) else {
+            aim_group(group, spread)?;
+            continue;
+        };
         let hit = aim(fault, spread).map_err(|why| fault.origin.refuses(why))?;
         if fault.adds_member && spread.hosts.iter().all(|host| host.part != Part::NoMember || hit.contains(&host.name))
         {
@@ -123,6 +128,8 @@ pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
                 .origin
                 .refuses("add-member needs a free host that this fault does not hit; add one to `hosts`"));
         }
+    }
+    for fault in &drill.faults {
         if spread.asynchronous && fault.may_replace_leader() && loses_nothing {
             let why =
                 "an asynchronous cluster may lose commits with its leader; say how many with the expectation rows_lost";

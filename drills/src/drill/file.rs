@@ -1,13 +1,16 @@
 //! Reads a drill from TOML. Every refusal names its line.
 
 use super::lines::{BREAK_MIN, Lines, RTT_MAX, parse_bits_per_second, parse_loss_per_million};
-use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin};
+use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin, Reader};
+use super::signals::{Process, Sent, SignalName};
 use crate::measure::{Amount, Limit, Measure};
 use pgstead_api::parse_duration;
+use pgstead_types::Bytes;
 use pgstead_types::spec::{ClusterSpec, check_name};
 use pgstead_types::survival::Place;
 use pgstead_types::timing::TimingConfig;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -27,6 +30,8 @@ struct File {
     description: String,
     hosts: Option<Spanned<Vec<String>>>,
     witness: Option<Spanned<String>>,
+    give_up_after: Option<Spanned<Value>>,
+    loss_finding: Option<String>,
     #[serde(default)]
     line: Vec<Spanned<LineTable>>,
     #[serde(default)]
@@ -80,6 +85,15 @@ struct FaultTable {
     between: Option<Spanned<Value>>,
     to: Option<Spanned<Value>>,
     meanwhile: Option<Spanned<Value>>,
+    after: Option<Spanned<Value>>,
+    signal: Option<Spanned<Value>>,
+    process: Option<Spanned<Value>>,
+    whole_host: Option<Spanned<Value>>,
+    catalog: Option<Spanned<Value>>,
+    reindex: Option<Spanned<Value>>,
+    #[serde(rename = "as")]
+    reader: Option<Spanned<Value>>,
+    size_mb: Option<Spanned<Value>>,
 }
 
 pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
@@ -96,6 +110,9 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
     if !(1..=FAULTS_MAX).contains(&file.fault.len()) {
         let why = format!("it has {} faults; expected 1 to {FAULTS_MAX} tables [[fault]]", file.fault.len());
         return Err(source.line(text.trim_end().len()).refuses(why));
+    }
+    if let Some(after) = &file.fault[0].after {
+        return Err(source.of(after).refuses("the first fault has none before it; remove `after`"));
     }
     let first_key = file.cluster.keys().map(|key| key.span().start).min();
     let spec_origin = first_key.or(file.hosts.as_ref().map(|hosts| hosts.span().start));
@@ -128,6 +145,8 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         warm_up: source.time(file.load.warm_up)?.unwrap_or(Duration::from_secs(2)),
         faults: file.fault.into_iter().map(|table| source.fault(table)).collect::<Result<_, _>>()?,
         limits,
+        give_up_after: source.time(file.give_up_after)?,
+        loss_finding: file.loss_finding,
     })
 }
 
@@ -292,12 +311,20 @@ impl Source<'_> {
 
     fn fault(&self, table: FaultTable) -> Result<Fault, Mistake> {
         let action = *table.action.get_ref();
+        let is_on_leader = matches!(action, Action::LockCatalog | Action::LargeTransaction);
         for (key, value, applies) in [
-            ("on", &table.on, action.hits_hosts() && action != Action::LineCut),
+            ("on", &table.on, action.hits_hosts() && action != Action::LineCut && !is_on_leader),
             ("between", &table.between, action == Action::LineCut),
             ("to", &table.to, action == Action::Switchover),
             ("for", &table.lasts, action.lasts()),
-            ("delay", &table.delay, action == Action::SlowDisk),
+            ("delay", &table.delay, matches!(action, Action::SlowDisk | Action::SlowReplay)),
+            ("signal", &table.signal, action == Action::Signal),
+            ("process", &table.process, action == Action::Signal),
+            ("whole_host", &table.whole_host, action.hits_disk()),
+            ("catalog", &table.catalog, action == Action::LockCatalog),
+            ("reindex", &table.reindex, action == Action::LockCatalog),
+            ("as", &table.reader, action == Action::BlockReplay),
+            ("size_mb", &table.size_mb, action == Action::LargeTransaction),
             ("meanwhile", &table.meanwhile, action.takes_host()),
         ] {
             if let Some(value) = value.as_ref().filter(|_| !applies) {
@@ -312,6 +339,17 @@ impl Source<'_> {
         {
             return Err(self.of(other).refuses("that cannot happen during another fault; expected \"add-member\""));
         }
+        if let Some(times) = table.times.as_ref().filter(|_| table.after.is_some()) {
+            return Err(self.of(times).refuses("a group is repeated as a whole; move `times` to its first fault"));
+        }
+        let signal = self.value::<SignalName>(table.signal.as_ref())?;
+        if action == Action::Signal && signal.is_none() {
+            return Err(self.of(&table.action).refuses("signal needs a name; add a key such as signal = \"TERM\""));
+        }
+        let process = self.value(table.process.as_ref())?.unwrap_or(Process::Postmaster);
+        let size_mb =
+            table.size_mb.as_ref().map(|size| Ok(Spanned::new(size.span(), self.value(Some(size))?.unwrap_or(0))));
+        let size_mb = self.number(size_mb.transpose()?, 1..=1024)?.unwrap_or(32);
         let delay = self.time(table.delay.clone())?.unwrap_or(Duration::from_millis(200));
         if let Some(value) = table.delay.filter(|_| delay < Duration::from_millis(1)) {
             return Err(self.of(&value).refuses("that delay slows nothing; expected at least 1ms"));
@@ -322,6 +360,7 @@ impl Source<'_> {
             on: match &table.on {
                 Some(on) => self.aims(on)?,
                 None if action == Action::LineCut => vec![Aim::StandbyRegion],
+                None if action.hits_replay() => vec![Aim::Standby],
                 None if action.hits_hosts() => vec![Aim::Leader],
                 None => Vec::new(),
             },
@@ -331,7 +370,31 @@ impl Source<'_> {
             other_end: (action == Action::LineCut).then(|| self.other_end(table.between.as_ref())).transpose()?,
             adds_member: table.meanwhile.is_some(),
             to_region: table.to.map(|to| bare(to.get_ref())),
+            after: self.time(table.after)?,
+            signal: signal.map(|name| Sent { name, process }),
+            whole_host: self.value(table.whole_host.as_ref())?.unwrap_or(false),
+            catalog: self.catalog(table.catalog.as_ref())?,
+            reindex: self.value(table.reindex.as_ref())?.unwrap_or(false),
+            reader: self.value::<Reader>(table.reader.as_ref())?.unwrap_or_default(),
+            size: Bytes(u64::from(size_mb) << 20),
         })
+    }
+
+    fn value<T: DeserializeOwned>(&self, value: Option<&Spanned<Value>>) -> Result<Option<T>, Mistake> {
+        let read = |value: &Spanned<Value>| {
+            T::deserialize(value.get_ref()).map_err(|error| self.of(value).refuses(error.to_string()))
+        };
+        value.map(read).transpose()
+    }
+
+    /// The name goes into SQL as it is.
+    fn catalog(&self, named: Option<&Spanned<Value>>) -> Result<String, Mistake> {
+        let Some(named) = named else { return Ok("pg_authid".into()) };
+        let name = bare(named.get_ref());
+        let is_plain = name.starts_with("pg_") && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+        is_plain
+            .then_some(name)
+            .ok_or_else(|| self.of(named).refuses("expected a system catalog, such as \"pg_authid\""))
     }
 
     fn aims(&self, on: &Spanned<Value>) -> Result<Vec<Aim>, Mistake> {

@@ -32,7 +32,17 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "import",
     "repository-lost",
     "restore-to-moment",
-    "major-upgrade"
+    "major-upgrade",
+    "leader-wal-damaged",
+    "standby-wal-damaged",
+    "host-restored",
+    "disk-hung",
+    "disk-crawling",
+    "logins-refused",
+    "postmaster-stopping",
+    "catalog-locked",
+    "replay-blocked",
+    "replay-behind"
 );
 
 /// The drill's name and its text.

@@ -1,7 +1,9 @@
 //! What a drill consists of: hosts, a cluster, a load, faults and expectations.
 
 use super::lines::Lines;
+use super::signals::Sent;
 use crate::measure::{Amount, Measure};
+use pgstead_types::Bytes;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Place;
 use pgstead_types::timing::TimingConfig;
@@ -68,6 +70,10 @@ pub struct Drill {
     pub warm_up: Duration,
     pub faults: Vec<Fault>,
     pub limits: BTreeMap<Measure, (Amount, Origin)>,
+    /// How long the drill waits beyond an expectation before it gives up, if the file says so.
+    pub give_up_after: Option<Duration>,
+    /// The code of a finding. Rows may be lost if the cluster shows it.
+    pub loss_finding: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -79,7 +85,7 @@ pub struct Fault {
     /// At least.
     pub lasts: Duration,
     pub times: usize,
-    /// Of each flush of a slow disk.
+    /// Of each flush of a slow disk, or each read of a slow replay.
     pub delay: Duration,
     /// Of a cut line: the region at its other end from `on`.
     pub other_end: Option<Aim>,
@@ -87,6 +93,28 @@ pub struct Fault {
     pub to_region: Option<String>,
     /// The cluster gets one more member while the fault is held.
     pub adds_member: bool,
+    /// It begins this long after the fault before it, which is still held.
+    pub after: Option<Duration>,
+    pub signal: Option<Sent>,
+    /// A bad disk hits the daemon too, and not only Postgres.
+    pub whole_host: bool,
+    /// The system catalog that is locked.
+    pub catalog: String,
+    /// `REINDEX` takes the lock, and not `LOCK`. Only the catalog's indexes are then closed to readers.
+    pub reindex: bool,
+    /// The role that blocks replay.
+    pub reader: Reader,
+    /// The WAL of a large transaction.
+    pub size: Bytes,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reader {
+    /// Of the database.
+    #[default]
+    Owner,
+    Superuser,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -111,6 +139,17 @@ pub enum Action {
     AddMember,
     /// Only the lines have faults meanwhile.
     Wait,
+    Signal,
+    HangDisk,
+    FailDisk,
+    RefuseLogins,
+    SlowReplay,
+    BlockReplay,
+    LockCatalog,
+    LargeTransaction,
+    DamageWal,
+    LoseWal,
+    OlderDisk,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
@@ -118,6 +157,9 @@ pub enum Action {
 pub enum Aim {
     Leader,
     Standby,
+    /// The second standby, for a group of faults that tells the two apart.
+    OtherStandby,
+    All,
     LeaderZone,
     LeaderRegion,
     StandbyZone,
@@ -152,25 +194,51 @@ impl Action {
     pub fn ends_leader(self) -> bool {
         self.is_silent() || matches!(self, Self::KillHost | Self::KillPostmaster | Self::FillDisk)
     }
+    /// It leaves a member running badly, or with bad files. It needs a throwaway cluster whose members are plain processes.
+    pub fn is_sickness(self) -> bool {
+        matches!(self, Self::Signal | Self::HangDisk | Self::FailDisk | Self::RefuseLogins | Self::SlowReplay)
+            || self.is_session()
+            || self.damages_data()
+    }
+    /// An open transaction holds it.
+    pub fn is_session(self) -> bool {
+        matches!(self, Self::BlockReplay | Self::LockCatalog | Self::LargeTransaction)
+    }
+    pub fn damages_data(self) -> bool {
+        matches!(self, Self::DamageWal | Self::LoseWal | Self::OlderDisk)
+    }
+    pub fn hits_replay(self) -> bool {
+        matches!(self, Self::SlowReplay | Self::BlockReplay)
+    }
+    pub fn hits_disk(self) -> bool {
+        matches!(self, Self::SlowDisk | Self::HangDisk | Self::FailDisk)
+    }
+    /// strace holds it.
+    pub fn is_traced(self) -> bool {
+        self.hits_disk() || self == Self::SlowReplay
+    }
     /// It is held for a time, and then taken back.
     pub fn lasts(self) -> bool {
-        !(self.is_planned() || matches!(self, Self::KillPostmaster | Self::Restore | Self::AddMember))
+        !(self.is_planned()
+            || self.damages_data()
+            || matches!(self, Self::KillPostmaster | Self::Restore | Self::AddMember))
     }
     pub fn needs_repository(self) -> bool {
         matches!(self, Self::LoseRepository | Self::Restore)
     }
     /// Throwaway hosts need networks and mounts of their own for it, or their processes are traced.
     pub fn needs_root(self) -> bool {
-        self.is_cut() || matches!(self, Self::FillDisk | Self::SlowDisk)
+        self.is_cut() || self.is_traced() || self == Self::FillDisk
     }
     /// It could outlast the runner on a real cluster. The guards have no forecast for a cut line.
     pub fn is_throwaway_only(self) -> bool {
         self.needs_repository()
+            || self.is_sickness()
             || matches!(self, Self::FillDisk | Self::Import | Self::LineCut | Self::Upgrade | Self::AddMember)
     }
     /// `drill inject` holds it, on each node that is hit.
     pub fn is_injected(self) -> bool {
-        self.hits_hosts() && self != Self::FillDisk
+        self.hits_hosts() && !(self == Self::FillDisk || self.is_session() || self.damages_data())
     }
 }
 
@@ -181,6 +249,23 @@ impl fmt::Display for Action {
 }
 
 impl Fault {
+    /// It may leave no safe way to write, or harm a member for good.
+    pub fn is_harsh(&self) -> bool {
+        self.action.is_sickness() || self.after.is_some() || self.whole_host || self.on.contains(&Aim::All)
+    }
+
+    /// What the action's name leaves open, in words.
+    pub fn detail(&self) -> Option<String> {
+        match self.action {
+            Action::Signal => self.signal.map(|sent| sent.to_string()),
+            Action::LockCatalog if self.reindex => Some(format!("REINDEX of {}", self.catalog)),
+            Action::LockCatalog => Some(self.catalog.clone()),
+            Action::LargeTransaction => Some(self.size.to_string()),
+            Action::BlockReplay if self.reader == Reader::Superuser => Some("as the superuser".into()),
+            _ => self.whole_host.then(|| "for the daemon too".into()),
+        }
+    }
+
     pub fn may_replace_leader(&self) -> bool {
         self.replaces_leader() || (self.action.ends_leader() && self.on.contains(&Aim::HomeRegion))
     }
@@ -195,6 +280,15 @@ impl Drill {
         self.faults.iter().any(|fault| kind(fault.action))
     }
 
+    pub fn is_harsh(&self) -> bool {
+        self.faults.iter().any(Fault::is_harsh)
+    }
+
+    /// Besides the load's open sessions, new clients log in all the time.
+    pub fn has_new_clients(&self) -> bool {
+        self.is_harsh() || [Measure::Outage, Measure::FalseHealthy].iter().any(|one| self.limits.contains_key(one))
+    }
+
     pub fn needs_root(&self) -> bool {
         let needs_lines = !(self.lines.is_empty() || self.lines_are_optional);
         self.has(Action::needs_root) || self.floating_address.is_some() || needs_lines
@@ -202,20 +296,25 @@ impl Drill {
 
     /// How long to wait for what is measured. Longer than expected, so that the verdict can say by how much it was missed.
     pub fn patience(&self, measure: Measure) -> Duration {
-        let expected = match self.limits.get(&measure) {
+        let instead = || self.limits.get(&Measure::Outage).filter(|_| measure == Measure::WriteGap);
+        let expected = match self.limits.get(&measure).or_else(instead) {
             Some((Amount::Ms(ms), _)) => Duration::from_millis(*ms),
             _ => Duration::from_secs(240),
         };
         // Clients write during a recovery and a restore, so waiting longer for those harms nobody.
-        expected + Duration::from_secs(if matches!(measure, Measure::Recovery | Measure::Restore) { 300 } else { 60 })
+        let usual = if matches!(measure, Measure::Recovery | Measure::Restore) { 300 } else { 60 };
+        expected + self.give_up_after.unwrap_or(Duration::from_secs(usual))
     }
 
     pub fn shorten(&mut self) {
-        let lease_ms = self.timing.lease_ms;
+        let (lease_ms, is_harsh) = (self.timing.lease_ms, self.is_harsh());
         for fault in &mut self.faults {
             // A leader notices a lost quorum only when its lease ends.
             let felt_ms = if fault.on.contains(&Aim::Quorum) { lease_ms * 3 / 2 } else { 1000 };
-            fault.lasts = fault.lasts.min(Duration::from_millis(felt_ms));
+            // Among faults that overlap, the times decide which one ends first.
+            if !is_harsh {
+                fault.lasts = fault.lasts.min(Duration::from_millis(felt_ms));
+            }
             fault.times = fault.times.min(2);
         }
     }

@@ -1,21 +1,27 @@
 //! Holds one fault on this node for as long as the runner is heard. Every fault is a value that takes it back when dropped.
 
 use super::cut::{Cut, Rules};
+use super::hidden_memory::HiddenMemory;
 use super::lifeline::Lifeline;
 use super::order::{ANSWER_TIME, HELD, Order, READY, SILENCE_MAX};
-use super::processes::{LocalNode, Stopped};
-use super::slow_disk::SlowDisk;
+use super::processes::{LocalNode, Signalled, Stopped};
+use super::tracer::{Effect, Tracer};
 use crate::command;
 use crate::drill::parts::Action;
+use crate::drill::signals::Process;
 use crate::wait::until;
 use anyhow::{Context, anyhow, bail, ensure};
-use pgstead_proc::Stat;
+use pgstead_proc::{self as proc, ProcessId, Stat};
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::process::{ChildStdin, Stdio};
 use std::time::Duration;
 use tokio::time::timeout;
+
+/// An earlier fault of the group may have ended the process, and its successor is about to start.
+const START_TIME: Duration = Duration::from_secs(20);
 
 pub fn inject(node: &LocalNode) -> anyhow::Result<()> {
     Lifeline::with(async |runner| {
@@ -33,10 +39,19 @@ pub fn inject(node: &LocalNode) -> anyhow::Result<()> {
             Action::KillDaemon => hold(runner, keep_down(node, LocalNode::daemons).await?, nothing).await,
             Action::KillHost => hold(runner, keep_down(node, LocalNode::everything).await?, nothing).await,
             Action::FreezeHost => hold(runner, freeze(node)?, nothing).await,
-            Action::SlowDisk => {
-                let delay = Duration::from_millis(order.delay_ms);
-                let slow = SlowDisk::begin(node.postmaster(order.member)?, delay).await?;
-                hold(runner, &slow, || slow.is_in_force()).await
+            action if action.is_traced() => {
+                let tracer = trace(node, &order).await?;
+                hold(runner, &tracer, || tracer.is_in_force()).await
+            }
+            Action::Signal => {
+                let sent = order.signal.context("the order names no signal")?;
+                let process = Signalled(running(node, &order, sent.process).await?);
+                process.0.signal(sent.name.signal())?;
+                hold(runner, process, nothing).await
+            }
+            Action::RefuseLogins => {
+                let postmaster = running(node, &order, Process::Postmaster).await?;
+                hold(runner, HiddenMemory::of(postmaster)?, nothing).await
             }
             Action::CutOff | Action::CutInbound | Action::CutOutbound | Action::LineCut => {
                 let cut = Cut(Rules::checked(&order)?);
@@ -57,10 +72,35 @@ fn check(node: &LocalNode, order: &Order) -> anyhow::Result<()> {
     );
     ensure!(!node.daemons()?.is_empty(), "the node's daemon is not seen; run this beside it, as its user");
     match order.action {
-        Action::SlowDisk => SlowDisk::check(),
+        action if action.is_traced() => Tracer::check(),
         action if action.is_cut() => Rules::checked(order).map(drop),
         _ => Ok(()),
     }
+}
+
+async fn running(node: &LocalNode, order: &Order, kind: Process) -> anyhow::Result<ProcessId> {
+    let found = until(START_TIME, async || node.process(kind, order.member).map_err(|error| error.to_string()));
+    found.await.map_err(|(_, why)| anyhow!(why))
+}
+
+async fn trace(node: &LocalNode, order: &Order) -> anyhow::Result<Tracer> {
+    let delay = Duration::from_millis(order.delay_ms);
+    let effect = match order.action {
+        Action::SlowReplay => {
+            let startup = running(node, order, Process::Startup).await?;
+            return Tracer::begin(startup, BTreeSet::new(), Effect::SlowReads(delay)).await;
+        }
+        Action::HangDisk => Effect::Hang,
+        Action::FailDisk => Effect::Fail,
+        _ => Effect::SlowFlushes(delay),
+    };
+    let postmaster = running(node, order, Process::Postmaster).await?;
+    let mut others = proc::children_of(postmaster.pid)?;
+    if order.whole_host {
+        others.extend(node.daemons()?);
+        others.push(node.guard(order.member)?);
+    }
+    Tracer::begin(postmaster, others.iter().map(|process| process.pid).collect(), effect).await
 }
 
 async fn hold<T>(runner: &mut Lifeline, _fault: T, renew: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {

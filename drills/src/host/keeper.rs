@@ -33,7 +33,7 @@ pub enum Kept {
     /// Makes a temporary directory, and says its path
     Directory { within: PathBuf },
     /// Reads a join token, or an empty line for the first node, and keeps the daemon running
-    Node { directory: PathBuf, config: String },
+    Node { directory: PathBuf, config: String, binary: String },
     /// Reads processes, one on each line, and lets them go on in the end
     Stopped,
     /// Reads a plan, and delays the packets between regions
@@ -57,11 +57,11 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             fs::remove_dir_all(directory.keep())?;
             Ok(0)
         }
-        Kept::Node { directory, config } => {
+        Kept::Node { directory, config, binary } => {
             // As under systemd. A stricter one would keep Postgres' user out of the pool.
             rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
             let _in_use = share(directory)?;
-            let ran = run_node(runner, config).await;
+            let ran = run_node(runner, config, binary).await;
             // Postgres removes its shared memory if it may end by itself, and nobody must start it again meanwhile.
             let others = Stopped::all(|| descendants(|pid| !is_postgres(pid)));
             end(is_postgres, Signal::QUIT, QUIT_TIME).await;
@@ -101,11 +101,10 @@ fn share(directory: &Path) -> io::Result<File> {
     file.lock_shared().map(|()| file)
 }
 
-async fn run_node(runner: &mut Lifeline, config: &str) -> anyhow::Result<()> {
+async fn run_node(runner: &mut Lifeline, config: &str, binary: &str) -> anyhow::Result<()> {
     runner.say(READY);
     let Some(token) = runner.next().await else { return Ok(()) };
-    let binary = command::own_binary()?;
-    let pgstead = |words: &[&str]| command::of(&[&[binary.as_str()], words, &["--config", config]].concat());
+    let pgstead = |words: &[&str]| command::of(&[&[binary], words, &["--config", config]].concat());
     let mut first = pgstead(if token.is_empty() { &["init"] } else { &["node", "join"] });
     let Some(status) = run(runner, first.env("PGSTEAD_JOIN_TOKEN", token)).await? else { return Ok(()) };
     ensure!(status == 0, "the node cannot be set up");

@@ -3,11 +3,12 @@
 
 mod breaks;
 mod cut;
+mod hidden_memory;
 pub mod inject;
 pub mod keeper;
 pub mod lifeline;
 pub mod long_lines;
 pub mod order;
 pub mod processes;
-mod slow_disk;
+mod tracer;
 pub mod tun;

@@ -4,6 +4,7 @@
 //! ([`HELD`]), and further ones keep it. The end of the input takes it back; only then is the exit status 0.
 
 use crate::drill::parts::Action;
+use crate::drill::signals::Sent;
 use pgstead_types::{MemberId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -28,4 +29,9 @@ pub struct Order {
     pub peers: Vec<String>,
     pub ports: Vec<u16>,
     pub delay_ms: u64,
+    /// These two are left out if unset, so that a node with an older build reads the order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<Sent>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub whole_host: bool,
 }

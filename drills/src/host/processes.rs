@@ -1,5 +1,7 @@
 //! The processes of one node. They are found by the node's own files, so another node or Postgres on this machine is never hit.
 
+use crate::drill::signals::Process;
+use crate::load::DATABASE;
 use anyhow::Context;
 use pgstead_proc::{self as proc, ProcessId, Stat};
 use pgstead_types::{MemberId, NodeId};
@@ -25,7 +27,7 @@ fn file_id(path: impl AsRef<Path>) -> io::Result<(u64, u64)> {
 }
 
 /// The monitor of a microVM stands for its Postgres.
-pub(super) fn is_postgres(pid: i32) -> bool {
+pub fn is_postgres(pid: i32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/comm"))
         .is_ok_and(|name| name.trim() == "postgres" || name.starts_with("qemu-system"))
 }
@@ -71,17 +73,53 @@ impl LocalNode {
         Ok(all)
     }
 
-    pub(super) fn postmaster(&self, member: Option<MemberId>) -> anyhow::Result<ProcessId> {
+    pub(super) fn guard(&self, member: Option<MemberId>) -> anyhow::Result<Stat> {
         let run = self.run.join(member.context("the cluster has no member on this node")?.short());
-        let guard = self.started_on("guard", &run)?.pop().context("the member has no guard")?;
-        let postmaster = proc::children_of(guard.pid)?.into_iter().find(|child| is_postgres(child.pid));
+        self.started_on("guard", &run)?.pop().context("the member has no guard")
+    }
+
+    /// The oldest process of a kind. Postgres' own are known by their titles.
+    pub(super) fn process(&self, kind: Process, member: Option<MemberId>) -> anyhow::Result<ProcessId> {
+        let titled = |words: &str| -> anyhow::Result<Vec<Stat>> {
+            let has_title = |child: &Stat| format!("{} ", proc::command_line(child.pid).join(" ")).contains(words);
+            Ok(proc::children_of(self.postmaster(member)?.pid)?.into_iter().filter(has_title).collect())
+        };
+        let found = match kind {
+            Process::Postmaster => return self.postmaster(member),
+            Process::Guard => vec![self.guard(member)?],
+            Process::Daemon => self.daemons()?,
+            Process::Gateway => self.started_on("gateway", &self.gateway)?,
+            Process::Backend => titled(&format!(" {DATABASE} "))?,
+            Process::Checkpointer => titled(": checkpointer ")?,
+            Process::BackgroundWriter => titled(": background writer ")?,
+            Process::WalWriter => titled(": walwriter ")?,
+            Process::WalSender => titled(": walsender ")?,
+            Process::AutovacuumLauncher => titled(": autovacuum launcher ")?,
+            Process::Startup => titled(": startup ")?,
+            Process::WalReceiver => titled(": walreceiver ")?,
+        };
+        let oldest = found.iter().min_by_key(|process| process.start_time);
+        Ok(oldest.with_context(|| format!("no {kind} runs"))?.id())
+    }
+
+    pub(super) fn postmaster(&self, member: Option<MemberId>) -> anyhow::Result<ProcessId> {
+        let postmaster = proc::children_of(self.guard(member)?.pid)?.into_iter().find(|child| is_postgres(child.pid));
         Ok(postmaster.context("the member's Postgres does not run")?.id())
+    }
+}
+
+/// A process that has got a signal. It goes on when this is dropped, if the signal has stopped it.
+pub(super) struct Signalled(pub ProcessId);
+
+impl Drop for Signalled {
+    fn drop(&mut self) {
+        let _ = self.0.signal(Signal::CONT);
     }
 }
 
 /// Stopped processes. They go on when this is dropped.
 #[derive(Default)]
-pub(super) struct Stopped(BTreeSet<ProcessId>);
+pub struct Stopped(BTreeSet<ProcessId>);
 
 impl Stopped {
     /// Looks again until nobody is new: a process may fork before it is stopped.

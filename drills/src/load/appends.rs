@@ -78,6 +78,19 @@ impl Appends {
         made.await.context("the lists cannot be made")
     }
 
+    /// Makes all clients of this process leave the lists that are in use. Returns the first key of the new lists.
+    pub fn begin_new_lists() -> i32 {
+        let block = NEXT_VALUE.load(Ordering::Relaxed) / VALUES_PER_KEYS + 1;
+        NEXT_VALUE.fetch_max(block * VALUES_PER_KEYS, Ordering::Relaxed);
+        (block * KEYS) as i32
+    }
+
+    pub async fn remove_lists_before(target: &Target, key: i32) -> anyhow::Result<()> {
+        let removed =
+            target.in_a_session(async |client| client.execute("delete from lists where key < $1", &[&key]).await);
+        removed.await.map(drop).context("the old lists cannot be removed")
+    }
+
     /// The lists as the leader has them. A replaced one may still answer with old rows, but gets no write acknowledged.
     pub async fn lists(target: &Target) -> anyhow::Result<BTreeMap<i32, Vec<i64>>> {
         let read = target.in_a_session(async |client| {

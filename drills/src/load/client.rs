@@ -102,6 +102,10 @@ impl Target {
         self.with_hosts(number, 1)
     }
 
+    pub fn host_count(&self) -> usize {
+        self.config.get_hosts().len()
+    }
+
     fn with_hosts(&self, first: usize, most: usize) -> Self {
         let (mut hosts, mut ports) = (self.config.get_hosts().to_vec(), self.config.get_ports().to_vec());
         let (hosts_len, ports_len) = (hosts.len().max(1), ports.len().max(1));

@@ -1,30 +1,34 @@
 //! The faults, one after the other. Each begins on a healthy cluster, is held until the cluster has reacted to it, and is taken back.
+//! A group of faults that overlap counts as one.
 
 use super::application::{Application, Faults};
 use super::bystanders::Bystanders;
 use super::held::Held;
 use super::log::Log;
+use super::overlap::Overlap;
+use super::reaction::has_reacted;
 use super::restore::restore_to_now;
+use super::sessions::Sessions;
 use super::site::{Site, Stage, say};
 use super::upgrade::upgrade;
 use super::watch::Watch;
 use crate::drill::aim::{Hit, aim, other_end};
+use crate::drill::groups::{aim_group, groups, hit_by, plain};
 use crate::drill::parts::{Action, Aim, Fault};
-use crate::load::{Appends, Target};
+use crate::load::{Appends, NewClients, Target};
 use crate::measure::{Amount, Measure, millis};
 use crate::stage::address;
 use crate::stage::deployment::{STEP_TIME, Scene, is_reachable, spread, wait_for};
 use crate::stage::real::{Terms, needs_confirmation};
 use crate::verdict::record::FaultSpan;
+use crate::wait::POLL;
 use anyhow::{Context, Error, bail, ensure};
 use pgstead_api::SpecChange;
-use pgstead_api::view::{ClusterView, MemberView, Phase, Role};
-use pgstead_types::{FindingCode, Lsn, Tick, WallTime};
+use pgstead_api::view::{ClusterView, MemberView, Role};
+use pgstead_types::{Lsn, Tick, WallTime};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// WAL is sent every few seconds. Beyond this, a sending has failed.
-const WAL_LATE_MS: u64 = 5000;
 /// The load goes on after the last fault, so that the timeline ends with the cluster at rest.
 const COOL_DOWN: Duration = Duration::from_secs(1);
 
@@ -32,6 +36,7 @@ pub struct Course<'a> {
     pub site: &'a Site<'a>,
     pub target: &'a Target,
     pub load: &'a Appends,
+    pub new_clients: &'a NewClients,
     pub application: &'a Application<'a>,
     pub watch: &'a Watch,
     pub faults: &'a Cell<Faults>,
@@ -45,11 +50,17 @@ impl Course<'_> {
         self.application.has_begun(self.target).await;
         tokio::time::sleep(self.site.drill.warm_up).await;
         let mut all =
-            self.site.drill.faults.iter().flat_map(|fault| std::iter::repeat_n(fault, fault.times)).peekable();
-        while let Some(fault) = all.next() {
+            groups(&self.site.drill.faults).flat_map(|group| std::iter::repeat_n(group, group[0].times)).peekable();
+        while let Some(group) = all.next() {
             let then = if all.peek().is_some() { Faults::Begun } else { Faults::Felt };
-            self.go_through(fault, then, held, log).await?;
-            if then == Faults::Begun && fault.action.takes_host() {
+            match plain(group) {
+                Some(fault) => self.go_through(fault, then, held, log).await?,
+                None => self.go_through_group(group, then, log).await?,
+            }
+            if self.is_loss_reported() {
+                break;
+            }
+            if then == Faults::Begun && group.iter().any(|fault| fault.action.takes_host()) {
                 self.load.spread_again(STEP_TIME).await?;
             }
         }
@@ -78,16 +89,8 @@ impl Course<'_> {
         let bystanders = Bystanders::of(self.site, &scene, fault, &hit)?;
         self.faults.set(Faults::Begun);
         let span = log.faults.push_mut(FaultSpan {
-            action: fault.action,
-            nodes: hit.clone(),
             other_end: other_end(fault, &spread(&scene.cluster, &scene.nodes), &hit).map_err(Error::msg)?,
-            write_gap_ms: None,
-            from_ms: self.now_ms(),
-            until_ms: None,
-            recovered_ms: None,
-            took_controller: fault.action.takes_host()
-                && fault.other_end.is_none()
-                && scene.nodes.iter().any(|node| node.controller && hit.contains(&node.name)),
+            ..FaultSpan::begin(fault, &hit, &scene.nodes, self.now_ms())
         });
         say(drill, &span.to_string());
         let hold = async || self.hold(fault, &scene.cluster, &hit, then).await;
@@ -138,6 +141,60 @@ impl Course<'_> {
         let recovered_ms = *span.recovered_ms.insert(self.now_ms());
         say(drill, &format!("all members are back {} after its end", Amount::Ms(recovered_ms - until_ms)));
         Ok(())
+    }
+
+    async fn go_through_group(&self, group: &[Fault], then: Faults, log: &mut Log) -> anyhow::Result<()> {
+        let Self { site, load, new_clients, watch, begun, .. } = *self;
+        let (deployment, patience) = (site.deployment, site.drill.patience(Measure::Recovery));
+        deployment.let_controller_settle().await;
+        let scene = &wait_for("the next fault is safe", patience, async || deployment.healthy_scene().await).await?;
+        let aimed = aim_group(group, &spread(&scene.cluster, &scene.nodes)).map_err(Error::msg)?;
+        let first = log.faults.len();
+        self.faults.set(Faults::Begun);
+        Overlap { site, load, new_clients, watch, scene, begun }.go_through(&aimed, log).await?;
+        self.faults.set(then);
+        let until_ms = log.faults[first..].iter().filter_map(|span| span.until_ms).max().unwrap_or_default();
+        let hit = hit_by(&aimed, |_| true);
+        let reported = async {
+            while !self.is_loss_reported() {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        let is_whole = tokio::select! {
+            back = self.recover(&group[0], &hit) => back.map(|()| true)?,
+            // A cluster that keeps the evidence of a loss waits for its operator.
+            () = reported => false,
+        };
+        if is_whole {
+            self.on_members("every member takes logins", async |sessions| sessions.check_members().await).await?;
+        }
+        let recovered_ms = self.now_ms();
+        log.faults[first..].iter_mut().for_each(|span| span.recovered_ms = Some(recovered_ms));
+        let what = if is_whole { "all members are back" } else { "the cluster reports a loss" };
+        say(site.drill, &format!("{what} {} after its end", Amount::Ms(recovered_ms - until_ms)));
+        if is_whole && group.iter().any(|fault| fault.action.damages_data() || fault.action == Action::LargeTransaction)
+        {
+            self.on_members("every member has a checkpoint", async |sessions| sessions.leave_wal_behind().await)
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn is_loss_reported(&self) -> bool {
+        self.site.drill.loss_finding.as_ref().is_some_and(|code| self.watch.seen.borrow().findings.contains_key(code))
+    }
+
+    /// Repeats `work` until it succeeds on a healthy cluster. A late reaction to the faults may still change the roles.
+    async fn on_members(
+        &self,
+        what: &str,
+        work: impl AsyncFn(Sessions<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        wait_for(what, self.site.drill.patience(Measure::Recovery), async || {
+            let cluster = &self.site.deployment.healthy_scene().await?.cluster;
+            work(Sessions { site: self.site, cluster }).await.map_err(|error| format!("{error:#}"))
+        })
+        .await
     }
 
     /// Adds the member that the fault asks for, and waits until it streams. So the whole copy falls within the fault.
@@ -252,26 +309,5 @@ impl Course<'_> {
             late.map_or(Ok(()), |name| Err(format!("{name} has not caught up")))
         };
         wait_for("all members are back", patience, are_back).await
-    }
-}
-
-fn has_reacted(fault: &Fault, before: &ClusterView, now: &ClusterView, hit: &Hit) -> bool {
-    let is_hit = |member: &&MemberView| hit.contains(&member.node.name);
-    let leader_is_hit =
-        |view: &ClusterView| view.members.iter().filter(is_hit).any(|member| member.role == Role::Leader);
-    let has_new_leader = now.epoch > before.epoch && now.phase == Phase::Confirmed;
-    match fault.action {
-        Action::LoseRepository => now.backups.iter().all(|one| one.wal_age_ms > Some(WAL_LATE_MS)),
-        // Nothing needs the line between two standbys' regions, unless the controller is in one of them.
-        Action::LineCut => fault.other_end == Some(Aim::StandbyRegion) || !now.members.iter().all(MemberView::is_well),
-        // The same member may lead again.
-        Action::KillPostmaster if leader_is_hit(before) => has_new_leader,
-        action if action.ends_leader() && leader_is_hit(before) => has_new_leader && !leader_is_hit(now),
-        _ if fault.on.contains(&Aim::Quorum) => {
-            now.findings.iter().any(|finding| finding.code == FindingCode::NoQuorum)
-        }
-        action if action.takes_host() => !now.members.iter().filter(is_hit).any(MemberView::is_well),
-        Action::FillDisk => now.findings.iter().any(|finding| finding.code == FindingCode::PoolFull),
-        _ => true,
     }
 }

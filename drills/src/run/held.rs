@@ -37,6 +37,8 @@ impl Held {
                 peers: others.iter().map(|other| other.host.clone()).collect(),
                 ports: ports.iter().copied().collect(),
                 delay_ms: millis(fault.delay),
+                signal: fault.signal,
+                whole_host: fault.whole_host,
             };
             self.order(&node.name, &site.injector(node), &order).await?;
         }

@@ -1,13 +1,15 @@
 //! From what the clients and the watch saw to a verdict. Pure.
 
 use super::log::{CommandRun, Lists, Log, Restored};
+use super::outages::{longest_false_healthy, longest_outage, refusals};
 use super::watch::Watched;
 use crate::drill::parts::{Action, Drill};
-use crate::load::{Fault, History};
+use crate::load::{Fault, History, Visit};
 use crate::measure::{Amount, Measure, millis};
 use crate::verdict::record::{Expectation, Outcome, Point, RunSpan, Timeline, UserCommand, Verdict};
 use pgstead_types::Tick;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// A report stays small however long the drill was.
 const POINTS_MAX: u64 = 300;
@@ -21,6 +23,10 @@ pub struct Evidence {
     pub history: History,
     /// `None` if they could not be read in the end.
     pub lists: Option<Lists>,
+    /// The lists of the drill before on the same cluster: as that drill found them, and as they are now.
+    pub earlier: Lists,
+    pub earlier_now: Lists,
+    pub visits: Vec<Visit>,
     pub log: Log,
     pub watched: Watched,
     pub asynchronous: bool,
@@ -36,6 +42,13 @@ pub struct Evidence {
 struct Damage {
     lost: Vec<String>,
     anomalies: Vec<String>,
+}
+
+/// Whether the cluster has said that it may lose acknowledged commits.
+#[derive(Clone, Copy, PartialEq)]
+enum Loss {
+    Possible,
+    Impossible,
 }
 
 impl Evidence {
@@ -57,10 +70,16 @@ impl Evidence {
         let clients: BTreeSet<usize> = self.history.appends.iter().map(|append| append.client).collect();
         let client_gap =
             clients.into_iter().map(|client| self.longest_gap(Some(client))).map(|(from, until)| until - from).max();
-        let damage = self.lists.as_ref().map(|lists| self.damage(lists));
+        let is_loss_reported = drill.loss_finding.as_ref().is_some_and(|code| self.watched.findings.contains_key(code));
+        let damage = self.lists.as_ref().map(|lists| {
+            self.damage(lists, if self.asynchronous || is_loss_reported { Loss::Possible } else { Loss::Impossible })
+        });
         let timelines: BTreeSet<_> = self.history.acknowledged().map(|(_, _, stamp, _)| stamp.leadership()).collect();
-        let recoveries: Option<Vec<u64>> =
-            self.log.faults.iter().map(|fault| Some(fault.recovered_ms? - fault.until_ms?)).collect();
+        // The faults of a group share their recovery. It begins when the last of them has ended.
+        let groups = self.log.faults.chunk_by(|one, next| one.recovered_ms == next.recovered_ms);
+        let recoveries: Option<Vec<u64>> = groups
+            .map(|group| Some(group[0].recovered_ms? - group.iter().map(|fault| fault.until_ms).max()??))
+            .collect();
         let expectation = |measure| {
             let measured = match measure {
                 Measure::WriteGap => Some(Amount::Ms(gap_until_ms - gap_from_ms)),
@@ -73,8 +92,16 @@ impl Evidence {
                 Measure::Restore if !drill.has(|action| action == Action::Restore) => return None,
                 Measure::Restore => self.log.restores.iter().map(|restored| restored.took.into()).max(),
                 Measure::CommandFailures => Some(self.command_failures?.into()),
+                Measure::Outage | Measure::FalseHealthy if !drill.has_new_clients() => return None,
+                Measure::Outage => {
+                    let at = |ms| self.begun + Duration::from_millis(ms);
+                    let all = gaps.iter().map(|(from, until)| (at(*from), at(*until))).chain(refusals(&self.visits));
+                    Some(longest_outage(all, &self.log.no_safe_way).into())
+                }
+                Measure::FalseHealthy => Some(longest_false_healthy(&self.visits, &self.watched.said_healthy).into()),
             };
-            Some(Expectation::new(measure, drill.limits.get(&measure).map(|(most, _)| *most), measured))
+            let limit = drill.limits.get(&measure).filter(|_| !(measure == Measure::RowsLost && is_loss_reported));
+            Some(Expectation::new(measure, limit.map(|(most, _)| *most), measured))
         };
         let expectations: Vec<Expectation> = Measure::ALL.into_iter().filter_map(expectation).collect();
         let outcome = match &self.aborted {
@@ -130,13 +157,17 @@ impl Evidence {
             .unwrap_or((0, self.offset_ms(self.ended)))
     }
 
-    fn damage(&self, lists: &Lists) -> Damage {
+    fn damage(&self, lists: &Lists, loss: Loss) -> Damage {
         let mut damage = Damage::default();
+        for (key, list) in &self.earlier {
+            let gone = list.iter().filter(|value| !self.earlier_now.get(key).is_some_and(|now| now.contains(value)));
+            damage.lost.extend(gone.map(|value| format!("row {value} was there after the round before, and is gone")));
+        }
         for fault in self.history.faults(lists) {
             match fault {
                 Fault::Lost { .. } => damage.lost.push(fault.to_string()),
                 // Clients had seen the commits that such a cluster may lose.
-                Fault::NotABeginning { .. } | Fault::Forgotten { .. } if self.asynchronous => {}
+                Fault::NotABeginning { .. } | Fault::Forgotten { .. } if loss == Loss::Possible => {}
                 _ => damage.anomalies.push(fault.to_string()),
             }
         }
@@ -183,7 +214,6 @@ mod tests {
     use super::*;
     use crate::drill::file::parse;
     use crate::load::{self, Append, Stamp};
-    use std::time::Duration;
 
     /// Rows 1, 2 and 3 are acknowledged at 100, 200 and 900 ms, and the drill ends at 1 s.
     fn evidence() -> Evidence {
@@ -232,6 +262,17 @@ mod tests {
     }
 
     #[test]
+    fn the_recovery_from_a_group_begins_when_its_last_fault_ends() {
+        let fault = |until_ms: u64| {
+            let times = serde_json::json!({ "action": "kill-host", "nodes": [], "from_ms": 0, "until_ms": until_ms, "recovered_ms": 900 });
+            serde_json::from_value(times).unwrap()
+        };
+        let group = || Evidence { log: Log { faults: [700, 100].map(fault).into(), ..Log::default() }, ..evidence() };
+        assert_eq!(missed(group(), "recovery = '200ms'"), []);
+        assert_eq!(missed(group(), "recovery = '199ms'"), [Measure::Recovery]);
+    }
+
+    #[test]
     fn what_was_not_measured_is_not_met() {
         let unread = Evidence { lists: None, ..evidence() };
         assert_eq!(missed(unread, "recovery = '1m'"), [Measure::RowsLost, Measure::Anomalies, Measure::Recovery]);
@@ -243,6 +284,45 @@ mod tests {
         assert_eq!(missed(lost(true), ""), [Measure::RowsLost]);
         assert_eq!(missed(lost(true), "rows_lost = 1"), []);
         assert_eq!(missed(lost(false), "rows_lost = 1"), [Measure::Anomalies]);
+    }
+
+    #[test]
+    fn a_row_of_the_round_before_must_stay() {
+        let with = |now: &[i64]| Evidence {
+            earlier: [(-1, vec![8, 9])].into(),
+            earlier_now: [(-1, now.to_vec())].into(),
+            ..evidence()
+        };
+        assert_eq!(missed(with(&[8, 9]), ""), []);
+        assert_eq!(missed(with(&[8]), ""), [Measure::RowsLost]);
+    }
+
+    #[test]
+    fn a_loss_passes_only_with_the_finding_that_the_drill_names() {
+        let outcome = |code: &str| {
+            let watched = Watched { findings: [(code.to_string(), String::new())].into(), ..Watched::default() };
+            let drill = parse("mine", "loss_finding = 'gone'\n[[fault]]\ndo = 'restart'").unwrap();
+            let verdict = Evidence { lists: Some([(0, vec![1, 2])].into()), watched, ..evidence() }.judge(&drill);
+            (verdict.outcome, verdict.measured(Measure::RowsLost))
+        };
+        assert_eq!(outcome("gone"), (Outcome::Passed, Some(Amount::Count(1))));
+        assert_eq!(outcome("no_quorum").0, Outcome::Failed);
+    }
+
+    #[test]
+    fn an_outage_is_that_of_open_sessions_or_of_new_clients_while_a_safe_way_exists() {
+        let at = Tick::from_millis;
+        let excused =
+            || Evidence { log: Log { no_safe_way: vec![(at(200), at(600))], ..Log::default() }, ..evidence() };
+        assert_eq!(missed(evidence(), "outage = '300ms'"), [Measure::Outage]);
+        assert_eq!(missed(excused(), "outage = '300ms'"), []);
+        let mut refused =
+            Evidence { visits: vec![Visit { begun: at(500), ended: at(1000), committed: false }], ..excused() };
+        refused.watched.said_healthy = vec![(at(0), true), (at(1000), true)];
+        assert_eq!(
+            missed(refused, "outage = '300ms'\nfalse_healthy = '499ms'"),
+            [Measure::Outage, Measure::FalseHealthy]
+        );
     }
 
     #[test]

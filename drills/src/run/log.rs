@@ -12,6 +12,9 @@ pub type Lists = BTreeMap<i32, Vec<i64>>;
 pub struct Log {
     pub faults: Vec<FaultSpan>,
     pub restores: Vec<Restored>,
+    /// From when until when the faults left no safe way to write, and the start of such a time that has not ended.
+    pub no_safe_way: Vec<(Tick, Tick)>,
+    pub no_safe_way_since: Option<Tick>,
 }
 
 /// A copy as it was at a moment between `after` and `before`.

@@ -4,12 +4,13 @@ use super::application::{Application, Faults};
 use super::course::Course;
 use super::held::Held;
 use super::judge::Evidence;
-use super::log::Log;
+use super::log::{Lists, Log};
+use super::sessions::Sessions;
 use super::site::{DATABASE, Site, Stage, say};
 use super::watch::Watch;
 use crate::drill::check::STATEMENTS_MAX;
 use crate::drill::parts::Action;
-use crate::load::{Appends, STATEMENT_TIMEOUT, Target};
+use crate::load::{Appends, NewClients, STATEMENT_TIMEOUT, Target};
 use crate::stage::deployment::{STEP_TIME, wait_for};
 use crate::verdict::record::Verdict;
 use crate::wait::POLL;
@@ -37,7 +38,7 @@ pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
     if site.source().is_none() {
         create_database(site).await?;
     }
-    let verdict = under_load(site, &application, &target).await;
+    let verdict = under_load(site, &application, &target, &mut Lists::new()).await;
     if let Stage::Real(_) = site.stage {
         let dropped = async || api.drop_database(cluster, DATABASE, true).await.map_err(|error| error.to_string());
         if let Err(why) = wait_for("the load's database is dropped", STEP_TIME / 2, dropped).await {
@@ -45,6 +46,18 @@ pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
         }
     }
     verdict
+}
+
+/// One of many drills on the same throwaway cluster. `checked` has the rows of the drill before, if any, and then those of this one.
+pub async fn perform_round(site: &Site<'_>, checked: &mut Option<Lists>) -> anyhow::Result<Verdict> {
+    let application = Application::new(site).await?;
+    let target = site.target(&site.deployment.cluster).await?;
+    match checked.as_ref().map(Lists::first_key_value) {
+        None => create_database(site).await?,
+        Some(Some((first, _))) => site.interrupt.or(Appends::remove_lists_before(&target, *first)).await?,
+        Some(None) => {}
+    }
+    under_load(site, &application, &target, checked.get_or_insert_default()).await
 }
 
 async fn create_database(site: &Site<'_>) -> anyhow::Result<()> {
@@ -72,10 +85,21 @@ async fn check_alone(site: &Site<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Target) -> anyhow::Result<Verdict> {
+async fn under_load(
+    site: &Site<'_>,
+    application: &Application<'_>,
+    target: &Target,
+    checked: &mut Lists,
+) -> anyhow::Result<Verdict> {
     let Site { drill, deployment, .. } = *site;
     site.interrupt.or(check_alone(site)).await?;
     site.interrupt.or(Appends::prepare(target)).await?;
+    if drill.has_new_clients() {
+        site.interrupt.or(NewClients::prepare(target)).await?;
+    }
+    if drill.is_harsh() {
+        site.interrupt.or(Sessions::create_tables(target)).await?;
+    }
     let cluster = deployment.api.cluster(&deployment.cluster).await?;
     if let Stage::Throwaway(nodes) = site.stage {
         if drill.lines.have_breaks() {
@@ -88,14 +112,25 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     let stays = !drill.has(|action| action != Action::LineCut);
     let of_client = |number| if stays { target.only(number) } else { target.beginning_with(number) };
     let timeout = drill.emulated_wait.unwrap_or(STATEMENT_TIMEOUT);
+    let (first_key, new_clients) = (Appends::begin_new_lists(), NewClients::default());
     let load = Appends::start_at((0..drill.clients).map(of_client), drill.per_second, timeout);
     let (mut held, mut log, faults) = (Held::default(), Log::default(), Cell::new(Faults::Ahead));
-    let course = Course { site, target, application, load: &load, watch: &watch, faults: &faults, begun };
+    let course = Course {
+        site,
+        target,
+        application,
+        load: &load,
+        new_clients: &new_clients,
+        watch: &watch,
+        faults: &faults,
+        begun,
+    };
     let both = futures::future::try_join(course.run(&mut held, &mut log), application.run_during(&faults));
     let outcome = tokio::select! {
         outcome = site.interrupt.or(both) => outcome.map(drop),
         spent = overspent(site, &load) => Err(spent),
         never = watch.run(&deployment.cluster, begun) => match never {},
+        never = new_clients.run(target), if drill.has_new_clients() => match never {},
     };
     if let Err(why) = &outcome {
         say(drill, &format!("aborted, and every fault is taken back: {why:#}"));
@@ -113,7 +148,13 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         real.budget.set(real.budget.get().saturating_sub(load.paused()));
     }
     let history = load.stop().await;
-    let lists = Appends::lists(target).await;
+    log.no_safe_way.extend(log.no_safe_way_since.take().map(|from| (from, ended)));
+    let mut lists = read_lists(site, target).await;
+    let (mut earlier, mut earlier_now) = (Lists::new(), Lists::new());
+    if let Ok(lists) = &mut lists {
+        let own = lists.split_off(&first_key);
+        (earlier, earlier_now) = (std::mem::replace(checked, own.clone()), std::mem::replace(lists, own));
+    }
     let troubles = [outcome.as_ref().err(), taken_back.as_ref(), lists.as_ref().err()];
     let troubles: Vec<String> = troubles.into_iter().flatten().map(|why| format!("{why:#}")).collect();
     let evidence = Evidence {
@@ -121,6 +162,9 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         ended,
         history,
         lists: lists.ok(),
+        earlier,
+        earlier_now,
+        visits: new_clients.visits.take(),
         log,
         watched: watch.seen.into_inner(),
         asynchronous: cluster.spec.is_asynchronous(),
@@ -143,6 +187,21 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         setting += &format!(" Round trips: {}.", drill.lines);
     }
     Ok(Verdict { setting, ..evidence.judge(drill) })
+}
+
+async fn read_lists(site: &Site<'_>, target: &Target) -> anyhow::Result<Lists> {
+    let Some(more) = site.drill.give_up_after else { return Appends::lists(target).await };
+    if let Ok(read) = tokio::time::timeout(STATEMENT_TIMEOUT + more, Appends::lists(target)).await {
+        return read;
+    }
+    let on_leader = async {
+        let cluster = &site.deployment.api.cluster(&site.deployment.cluster).await?;
+        Sessions { site, cluster }.lists_of_leader().await
+    };
+    let read = tokio::time::timeout(STATEMENT_TIMEOUT, on_leader)
+        .await
+        .unwrap_or_else(|_| Err(anyhow!("its leader does not answer")));
+    read.context("the rows cannot be checked, because the cluster takes no writes")
 }
 
 /// A stream that ends begins again at the start of its segment. So a break costs most when the segment is nearly full.

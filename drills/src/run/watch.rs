@@ -3,7 +3,7 @@
 use crate::measure::millis;
 use crate::verdict::record::{Lane, RoleSpan, State};
 use pgstead_api::client::Client;
-use pgstead_api::view::{ClusterView, MemberState, MemberView};
+use pgstead_api::view::{ClusterView, Health, MemberState, MemberView};
 use pgstead_types::{Bytes, Severity, Tick};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,6 +23,8 @@ pub struct Watched {
     pub lanes: BTreeMap<String, Lane>,
     /// Of the standby that is furthest behind.
     pub lag: Vec<(Tick, Bytes)>,
+    /// Whether each look found the cluster `healthy`.
+    pub said_healthy: Vec<(Tick, bool)>,
     /// The first message of each warning and error.
     pub findings: BTreeMap<String, String>,
 }
@@ -55,6 +57,7 @@ impl Watch {
 impl Watched {
     fn note(&mut self, view: Option<&ClusterView>, begun: Tick) {
         let now = Tick::now();
+        self.said_healthy.push((now, view.is_some_and(|view| view.health == Health::Healthy)));
         let members = || view.iter().flat_map(|view| &view.members);
         for member in members() {
             let lane = || Lane { member: member.name.clone(), node: member.node.name.clone(), roles: Vec::new() };

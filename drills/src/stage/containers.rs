@@ -38,6 +38,7 @@ pub fn why_emulated(spec: &ClusterSpec) -> Option<String> {
 pub fn unsupported(drill: &Drill) -> Option<String> {
     let why = match () {
         () if !drill.spec.is_isolated() => return None,
+        () if drill.is_harsh() => "its faults need members that run as plain processes",
         () if drill.spec.image.is_some() && drill.has(|action| action == Action::Upgrade) => {
             "an upgrade needs a second image, and a drill takes only one"
         }

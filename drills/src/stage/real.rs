@@ -53,6 +53,10 @@ pub fn unsupported(drill: &Drill, spread: &Spread) -> Option<String> {
             action if action.is_throwaway_only() => {
                 format!("{action} runs on throwaway clusters only; leave out --cluster")
             }
+            _ if fault.is_harsh() => {
+                "`after`, `whole_host` and the target all are for throwaway clusters only; leave out --cluster"
+                    .to_string()
+            }
             _ if fault.adds_member => "add-member runs on throwaway clusters only; leave out --cluster".to_string(),
             _ if spread.asynchronous && fault.may_replace_leader() => LOSES_COMMITS.to_string(),
             _ => return None,

@@ -27,20 +27,24 @@ impl Scratch {
         };
         let within = std::env::temp_dir();
         let within = within.to_str().filter(|text| is_plain(text) && is_reachable(&within)).unwrap_or("/tmp");
-        let mut binary = command::own_binary()?;
+        let binary = command::own_binary()?;
         let words = [launcher, &[&binary, "drill", "keep", "directory", within]].concat();
         let mut keeper = Helper::start(command::of(&words), Stdio::piped())?;
         let path = PathBuf::from(keeper.hear().await.context("cannot create a temporary directory; check TMPDIR")?);
         open_to_all(&path)?;
-        if !is_reachable(Path::new(&binary)) {
-            let copy = path.join("pgstead");
-            fs::copy(&binary, &copy)
-                .and_then(|_| open_to_all(&copy))
-                .context("cannot copy this program for Postgres' user")?;
-            binary = copy.display().to_string();
-        }
+        let binary = reachable(Path::new(&binary), &path.join("pgstead"))?;
         Ok(Self { path, binary, keeper })
     }
+}
+
+/// A path at which Postgres' user can run the program: its own, or else `copy`.
+pub fn reachable(program: &Path, copy: &Path) -> anyhow::Result<String> {
+    if is_reachable(program) {
+        return Ok(program.display().to_string());
+    }
+    let copied = fs::copy(program, copy).and_then(|_| open_to_all(copy));
+    copied.with_context(|| format!("cannot copy {} for Postgres' user", program.display()))?;
+    Ok(copy.display().to_string())
 }
 
 /// Under root, Postgres runs as another user.

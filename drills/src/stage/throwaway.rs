@@ -7,12 +7,14 @@ use super::disk::Disk;
 use super::distance::Distance;
 use super::helper::Helper;
 use super::network::{CLUSTER_PORTS, FLOATING, NODE_PORT, Network, OWN};
-use super::scratch::{Scratch, open_to_all};
+use super::older_copy::OlderCopy;
+use super::scratch::{Scratch, open_to_all, reachable};
 use super::source::Source;
 use super::versions;
 use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
 use crate::host::keeper::JOINED;
 use crate::host::order::READY;
+use crate::host::processes::is_postgres;
 use crate::host::tun;
 use crate::{command, sudo};
 use anyhow::{Context, anyhow, bail};
@@ -22,13 +24,14 @@ use pgstead_api::client::Profile;
 use pgstead_api::view::Role;
 use pgstead_proc::{ProcessId, Stat};
 use pgstead_types::memory::MemorySize;
-use pgstead_types::{Bytes, FindingCode, Secret, Severity, WallTime};
+use pgstead_types::{Bytes, FindingCode, MemberId, Secret, Severity, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 const REPOSITORY: &str = "repository";
+const OWN_MEMORY: &str = r#"mount -t tmpfs shm /dev/shm && exec "$0" "$@""#;
 /// The logs of three nodes fit on a screen.
 const LOG_LINES: usize = 8;
 /// Each member would otherwise take a share of the whole machine.
@@ -39,6 +42,8 @@ pub struct Throwaway {
     pub source: Option<Source>,
     network: Network,
     distance: Option<Distance>,
+    /// The pgstead that the nodes run.
+    node_binary: String,
     /// Both by the node's name.
     keepers: BTreeMap<String, Helper>,
     disks: BTreeMap<String, Disk>,
@@ -48,6 +53,8 @@ pub struct Throwaway {
 #[derive(Clone, Copy)]
 pub struct Software<'a> {
     pub postgres_bin: &'a [PathBuf],
+    /// Another build of pgstead than this one.
+    pub node_binary: Option<&'a Path>,
     pub image_file: Option<&'a Path>,
     pub vm_kernel_and_modules: Option<(&'a Path, &'a Path)>,
 }
@@ -70,7 +77,7 @@ pub fn unsupported(drill: &Drill) -> Option<String> {
     let programs = [
         (["ip", "-V"], "iproute2", true),
         (["nft", "-v"], "nftables", drill.has(Action::is_cut)),
-        (["strace", "-V"], "strace", drill.has(|action| action == Action::SlowDisk)),
+        (["strace", "-V"], "strace", drill.has(Action::is_traced)),
     ];
     let (words, package, _) =
         programs.iter().find(|(words, _, is_needed)| *is_needed && command::output(words).is_err())?;
@@ -87,7 +94,16 @@ impl Throwaway {
             true => None,
             false => Some(Distance::start(drill, &network, &scratch).await?),
         };
-        Ok(Self { scratch, source: None, network, distance, keepers: BTreeMap::new(), disks: BTreeMap::new() })
+        let node_binary = scratch.binary.clone();
+        Ok(Self {
+            scratch,
+            source: None,
+            network,
+            distance,
+            node_binary,
+            keepers: BTreeMap::new(),
+            disks: BTreeMap::new(),
+        })
     }
 
     /// Starts the nodes, and waits until all have joined. `typed` is told the commands that an operator would type for that.
@@ -97,6 +113,10 @@ impl Throwaway {
         software: Software<'_>,
         typed: &dyn Fn(&str),
     ) -> anyhow::Result<Deployment> {
+        if let Some(binary) = software.node_binary {
+            let binary = binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?;
+            self.node_binary = reachable(&binary, &self.scratch.path.join("pgstead-of-nodes"))?;
+        }
         self.add_node(drill, 1, "", software, typed).await?;
         let numbers = || (1..).take(drill.hosts.len());
         let mut profile = Profile::load(Path::new(&self.profile()))?;
@@ -210,9 +230,37 @@ impl Throwaway {
 
     /// The running processes of a node. Its keeper is the ancestor of them all.
     pub fn processes(&self, node: &str) -> anyhow::Result<Vec<ProcessId>> {
-        let keeper = self.keepers.get(node).with_context(|| format!("{node} is no node of this deployment"))?;
-        let all = pgstead_proc::descendants_of(keeper.pid.try_into()?)?;
+        let all = pgstead_proc::descendants_of(self.keeper_pid(node)?)?;
         Ok(all.iter().filter(|process| process.state != 'Z').map(Stat::id).collect())
+    }
+
+    fn keeper_pid(&self, node: &str) -> anyhow::Result<i32> {
+        let keeper = self.keepers.get(node).with_context(|| format!("{node} is no node of this deployment"))?;
+        Ok(keeper.pid.try_into()?)
+    }
+
+    /// The directory with a member's socket.
+    pub fn run_directory(&self, node: &str, member: MemberId) -> String {
+        self.file(node, &format!("d/run/{}", member.short()))
+    }
+
+    /// A path of the node as its processes see it. Its pool may be a mount of their own.
+    fn within(&self, node: &str, path: &Path) -> anyhow::Result<PathBuf> {
+        Ok(format!("/proc/{}/root{}", self.keeper_pid(node)?, path.display()).into())
+    }
+
+    /// The WAL directory of the Postgres that runs on a node.
+    pub fn pg_wal(&self, node: &str) -> anyhow::Result<PathBuf> {
+        let mut postgres = self.processes(node)?.into_iter().filter(|process| is_postgres(process.pid));
+        let data = postgres.find_map(|process| fs::read_link(format!("/proc/{}/cwd", process.pid)).ok());
+        self.within(node, &data.with_context(|| format!("no Postgres runs on {node}"))?.join("pg_wal"))
+    }
+
+    pub async fn copy_files(&self, node: &str) -> anyhow::Result<OlderCopy> {
+        let home = self.within(node, Path::new(&self.file(node, "")))?;
+        let (scratch, keeper) = (self.scratch.path.clone(), self.keeper_pid(node)?);
+        let take = move || OlderCopy::take(home, &scratch, || pgstead_proc::descendants_of(keeper));
+        Ok(tokio::task::spawn_blocking(take).await??)
     }
 
     fn file(&self, node: &str, name: &str) -> String {
@@ -251,9 +299,16 @@ impl Throwaway {
         if rustix::process::geteuid().is_root() {
             keys["run_as"] = "postgres".into();
         }
-        let launcher: &[&str] = if self.network.is_bridged() { &["unshare", "--net", "--mount"] } else { &[] };
+        // A Postgres whose files were replaced never removes its shared memory. It then vanishes with the node.
+        let has_own_memory =
+            self.network.is_bridged() && drill.is_harsh() && !self.scratch.path.starts_with("/dev/shm");
+        let launcher: &[&str] = match () {
+            () if has_own_memory => &["unshare", "--net", "--mount", "--ipc", "sh", "-c", OWN_MEMORY],
+            () if self.network.is_bridged() => &["unshare", "--net", "--mount"],
+            () => &[],
+        };
         let mut keeper = command::of(&[launcher, &[&self.scratch.binary, "drill", "keep", "node"]].concat());
-        keeper.arg(&self.scratch.path).arg(&config).current_dir("/");
+        keeper.arg(&self.scratch.path).arg(&config).arg(&self.node_binary).current_dir("/");
         let keeper = self.keepers.entry(name.clone()).or_insert(Helper::start(keeper, File::create(&log)?)?);
         if drill.spec.is_isolated() {
             keys["uid_range"] = containers::uid_range(keeper.pid).into();

@@ -21,12 +21,14 @@ pub fn write(report: &Report, directory: &Path) -> Result<(), String> {
         ("summary.md", markdown::summary(report)),
         ("report.html", html::page(report)),
     ];
-    let written = files.iter().try_for_each(|(name, text)| {
-        let partial = directory.join(format!(".{name}.new"));
-        sudo::ensure_directory(directory)?;
-        fs::write(&partial, text)?;
+    files.iter().try_for_each(|(name, text)| write_one(directory, name, text))
+}
+
+pub fn write_one(directory: &Path, name: &str, text: &str) -> Result<(), String> {
+    let partial = directory.join(format!(".{name}.new"));
+    let written = sudo::ensure_directory(directory).and_then(|()| fs::write(&partial, text)).and_then(|()| {
         sudo::hand_over(&partial);
-        fs::rename(partial, directory.join(name))
+        fs::rename(&partial, directory.join(name))
     });
     written.map_err(|error| {
         format!("cannot write the report into {}: {error}; give another --report", directory.display())

@@ -1,8 +1,9 @@
 //! A report as `drill.json` holds it. Times within a drill count from the start of its load.
 
 use crate::drill::aim::{Hit, names};
-use crate::drill::parts::{Action, Drill};
+use crate::drill::parts::{Action, Drill, Fault};
 use crate::measure::{Amount, Measure};
+use pgstead_api::view::NodeView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -87,6 +88,9 @@ pub struct Timeline {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct FaultSpan {
     pub action: Action,
+    /// Such as the signal and its process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
     pub nodes: Hit,
     /// Of a cut line: the nodes at its other end.
     #[serde(default, skip_serializing_if = "Hit::is_empty")]
@@ -207,12 +211,31 @@ impl fmt::Display for Expectation {
     }
 }
 
+impl FaultSpan {
+    pub fn begin(fault: &Fault, hit: &Hit, nodes: &[NodeView], from_ms: u64) -> Self {
+        Self {
+            action: fault.action,
+            detail: fault.detail(),
+            nodes: hit.clone(),
+            other_end: Hit::new(),
+            from_ms,
+            until_ms: None,
+            recovered_ms: None,
+            took_controller: fault.action.takes_host()
+                && fault.other_end.is_none()
+                && nodes.iter().any(|node| node.controller && hit.contains(&node.name)),
+            write_gap_ms: None,
+        }
+    }
+}
+
 impl fmt::Display for FaultSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.other_end.is_empty() {
             return write!(f, "{} between {} and {}", self.action, names(&self.other_end), names(&self.nodes));
         }
-        write!(f, "{}{}{}", self.action, if self.nodes.is_empty() { "" } else { " on " }, names(&self.nodes))
+        write!(f, "{}{}{}", self.action, if self.nodes.is_empty() { "" } else { " on " }, names(&self.nodes))?;
+        self.detail.as_ref().map_or(Ok(()), |detail| write!(f, " ({detail})"))
     }
 }
 

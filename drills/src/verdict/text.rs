@@ -19,8 +19,9 @@ pub fn figures(verdict: &Verdict) -> [String; 4] {
 pub fn reason(verdict: &Verdict) -> String {
     if verdict.outcome == Outcome::Passed {
         let ([gap, lost, errors, recovery], rows) = (figures(verdict), verdict.rows_acknowledged);
+        let outage = verdict.measured(Measure::Outage).map(|outage| format!("outage {outage}, ")).unwrap_or_default();
         return format!(
-            "write gap {gap}, {lost} of {rows} rows lost, errors {errors}, all members back after {recovery}"
+            "write gap {gap}, {outage}{lost} of {rows} rows lost, errors {errors}, all members back after {recovery}"
         );
     }
     let missed =

@@ -141,7 +141,10 @@ async fn every_listed_drill_is_tested() -> anyhow::Result<()> {
     let names: Vec<String> =
         listed.lines().skip(1).filter_map(|line| Some(line.split(' ').next()?.replace('-', "_"))).collect();
     let (long, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.starts_with("bad_lines"));
-    ensure!(names == TESTED && long == ["bad_lines", "bad_lines_two_sites"], "{listed}");
+    ensure!(
+        names == [TESTED, super::sick_hosts::TESTED].concat() && long == ["bad_lines", "bad_lines_two_sites"],
+        "{listed}"
+    );
     Ok(())
 }
 

@@ -5,7 +5,9 @@ mod distant_regions;
 mod existing_cluster;
 mod failed_expectations;
 mod library;
+mod random;
 mod runner;
+mod sick_hosts;
 
 use crate::support::{Bed, LATER};
 use anyhow::{Context, bail, ensure};

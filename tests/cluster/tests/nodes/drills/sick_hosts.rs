@@ -1,0 +1,46 @@
+//! Runs the built-in drills with bad disks, damaged WAL and sick members. Their members must be plain processes.
+
+use super::{has_root, measured};
+use crate::support::Bed;
+use anyhow::{Error, ensure};
+use serde_json::Value;
+
+/// Loose enough for a busy machine. Without a reaction, each of these outages lasts for ever or for minutes.
+const ANY_SPEED: &str = "--expect=outage=2m --expect=false_healthy=1m --expect=recovery=5m";
+
+async fn passes(name: &str, leader_changes_min: u64) -> anyhow::Result<()> {
+    let (bed, name) = (Bed::empty().await?, name.replace('_', "-"));
+    let listed: Value =
+        serde_json::from_str(&bed.pgstead(&["drill", "show", &name, "--output=json"]).await?.output()?)?;
+    if listed["needs_root"] == true && !has_root()? {
+        return Ok(());
+    }
+    bed.drill(&format!("{name} {ANY_SPEED}"), &[], 0).await?;
+    let verdict = bed.verdict()?;
+    ensure!(verdict["outcome"] == "passed" && verdict["rows_acknowledged"].as_u64() > Some(0), "{verdict}");
+    ensure!(measured(&verdict, "leader_changes") >= Some(leader_changes_min), "the fault had no effect: {verdict}");
+    bed.has_nothing_left().map_err(Error::msg)
+}
+
+macro_rules! library {
+    ($($name:ident: $leader_changes_min:expr,)*) => {
+        pub const TESTED: &[&str] = &[$(stringify!($name)),*];
+        $(#[tokio::test]
+        async fn $name() -> anyhow::Result<()> {
+            passes(stringify!($name), $leader_changes_min).await
+        })*
+    };
+}
+
+library! {
+    leader_wal_damaged: 1,
+    standby_wal_damaged: 2,
+    host_restored: 1,
+    disk_hung: 1,
+    disk_crawling: 1,
+    logins_refused: 1,
+    postmaster_stopping: 1,
+    catalog_locked: 0,
+    replay_blocked: 2,
+    replay_behind: 2,
+}
