@@ -44,6 +44,17 @@ pub struct Attempt {
     pub copier: MemberId,
 }
 
+impl Attempt {
+    /// Gives each sent [`Asked::Begin`] a backup of its own. One that was given up may still arrive, and replace the open backup. `End`
+    /// then finds no backup with its id, instead of returning a label that is newer than the copied pages.
+    fn for_sending(&mut self, asked: &Asked) -> Self {
+        if matches!(asked, Asked::Begin) {
+            self.id = BackupId::from_uuid(uuid::Uuid::now_v7());
+        }
+        *self
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Asked {
@@ -164,7 +175,7 @@ pub struct Resumption<'a> {
     pub nodes: &'a Nodes,
     pub failures: &'a Failures,
     pub from: PeerAddress,
-    pub attempt: Attempt,
+    pub attempt: Mutex<Attempt>,
     /// Bytes of fetched pages per second. Equal pages do not count, or a copy that is often interrupted would never end.
     pub rate_max: Option<Bytes>,
     /// Starts as false. A request sets it when it has waited in vain.
@@ -175,7 +186,7 @@ impl Resumption<'_> {
     /// Returns false, with nothing changed, if the copy must begin again: the source refuses, for example because its daemon is older,
     /// or attempts have failed too often. The source's Postgres must have just admitted the member.
     pub async fn run(&self, instance: &AnyInstance, tell: CloneProgress<'_>) -> anyhow::Result<bool> {
-        let (member, mut is_complete) = (self.attempt.copier, false);
+        let (member, mut is_complete) = (self.attempt().copier, false);
         if self.failures.are_too_many(member) {
             tracing::info!(%member, "the copy has failed too often, and begins again");
         } else {
@@ -199,7 +210,7 @@ impl Resumption<'_> {
     }
 
     async fn copy(&self, instance: &AnyInstance, data: Listing, tell: CloneProgress<'_>) -> anyhow::Result<()> {
-        tracing::info!(member = %self.attempt.copier, "the copy resumes");
+        tracing::info!(member = %self.attempt().copier, "the copy resumes");
         instance.resume_copy().await?;
         let into = instance.config().data_dir.clone();
         self.receive(transfer::receive_data, &into, data, self.rate_max, tell).await?;
@@ -251,9 +262,14 @@ impl Resumption<'_> {
         }
     }
 
+    fn attempt(&self) -> Attempt {
+        *self.attempt.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn ask(&self, asked: Asked) -> anyhow::Result<Vec<u8>> {
-        let (request, mut broken_since) = ((self.attempt, asked), None);
+        let (mut request, mut broken_since) = ((self.attempt(), asked), None);
         loop {
+            request.0 = self.attempt.lock().unwrap_or_else(PoisonError::into_inner).for_sending(&request.1);
             match self.nodes.peers.ask(&self.from, ASK, &request).await {
                 Ok(Raw(answer)) => return Ok(answer),
                 Err(CallError::Declined(declined)) => return Err(Refused(declined.why).into()),
@@ -263,6 +279,24 @@ impl Resumption<'_> {
                 }
                 Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_begin_that_arrives_after_its_repetition_leaves_no_backup_to_end() {
+        let (copier, source) = (MemberId::from_u128(1), Incarnation { member: MemberId::from_u128(2), number: 1 });
+        let mut attempt =
+            Attempt { id: BackupId::from_u128(3), cluster: ClusterId::from_u128(4), epoch: Epoch(1), source, copier };
+        let (given_up, repeated) = (attempt.for_sending(&Asked::Begin), attempt.for_sending(&Asked::Begin));
+        let (backups, end) = (OpenBackups::default(), attempt.for_sending(&Asked::End));
+        for (arrived, can_end) in [(repeated, true), (given_up, false)] {
+            backups.0.lock().unwrap().insert(copier, Open { id: arrived.id, wake: mpsc::channel(1).0 });
+            assert_eq!(backups.find(&end).is_some(), can_end);
         }
     }
 }
