@@ -91,6 +91,11 @@ fn promote(context: &MemberContext<'_>, config: &EpochConfig, standby: &StandbyS
     if !promised && !context.cluster.begins() {
         return Next::act(Action::AnswerPromise { epoch: config.epoch });
     }
+    // A promotion begins the new timeline wherever replay ends, and removes the WAL beyond. So replay must first prove the promise.
+    // If it ends early, the report shows the damage, and the controller elects another member.
+    if standby.replay.is_some() && standby.replay_reaches(config.start) != Some(true) {
+        return Next::wait();
+    }
     Next::act(Action::Promote {
         epoch: config.epoch,
         timeline: config.timeline,
@@ -107,7 +112,8 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     }
     if is_draining(context) {
         return match primary.access {
-            ClientAccess::Open if !stops_without_hold(context.cluster, primary) => {
+            // A hold needs a login, and a stop only a signal.
+            ClientAccess::Open if !stops_without_hold(context.cluster, primary) && can_log_in(context) => {
                 Next::act(Action::HoldClients { by: None })
             }
             _ => Next::act(Action::StopCleanly { planned: Some(EpochReason::Switchover) }),
@@ -197,6 +203,10 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
         _ if !slots_are_wanted => Next::act(update),
         _ => Next::wait(),
     }
+}
+
+fn can_log_in(context: &MemberContext<'_>) -> bool {
+    !context.seen.service.logins_fail() && !context.seen.service.logins_wait_for_lock()
 }
 
 fn begins_as_fork(context: &MemberContext<'_>) -> bool {

@@ -14,6 +14,7 @@ mod promise;
 mod standby;
 mod upgrade;
 pub mod wal_budget;
+pub mod wal_watch;
 
 pub use action::Action;
 pub use context::Next;

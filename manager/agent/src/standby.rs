@@ -93,9 +93,9 @@ fn rebuild(context: &MemberContext<'_>, leader: MemberId, identity: &DataIdentit
     // A full copy sets the old data aside instead.
     let may_rewind = context.cluster.is_confirmed()
         && !needs_full_copy(context)
-        // Data that a forced failover gave up may hold commits that exist nowhere else. It is kept for the operator instead of being
+        // Data that a failover gave up may hold commits that exist nowhere else. It is kept for the operator instead of being
         // rewound, and the member gets a full copy.
-        && !context.cluster.is_abandoned(identity.incarnation);
+        && !context.cluster.must_keep_data(context.seen);
     if rewinds < REWINDS_MAX && may_rewind { rewind(context, leader) } else { clone(context, leader) }
 }
 
@@ -110,6 +110,10 @@ fn run_as_standby(context: &MemberContext<'_>, leader: MemberId) -> Next {
         PostgresSeen::Primary(_) => Next::act(Action::Fence),
         // A hung Postgres may be a primary of an older epoch, which becomes a standby only by a restart. A hung standby is useless too.
         PostgresSeen::Unresponsive { .. } if context.hangs() => Next::act(Action::Fence),
+        // A standby that streams never counts as hung, so only an operator's restart ends it.
+        PostgresSeen::Unresponsive { .. } if context.seen.restarts < context.member.restarts => {
+            Next::act(Action::Fence)
+        }
         PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => Next::wait(),
         PostgresSeen::Down { .. } => {
             // A seeded standby holds clients: it has the source cluster's passwords until it has replayed the leader's WAL.
@@ -135,6 +139,14 @@ pub(crate) fn access(context: &MemberContext<'_>) -> ClientAccess {
 
 fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) -> Next {
     if context.seen.restarts < context.member.restarts {
+        return Next::act(Action::StopCleanly { planned: None });
+    }
+    if context.seen.marks.is_some_and(|marks| marks.is_writer && marks.unreadable_from.is_some()) {
+        // The controller orders a rebuild.
+        return Next::wait();
+    }
+    // Postgres remembers that it has received the damaged WAL, and asks for it again only after a restart.
+    if standby.position.is_some_and(|received| standby.replay_reaches(received) == Some(false)) {
         return Next::act(Action::StopCleanly { planned: None });
     }
     let relay = context.cluster.relay_of(context.member.id);

@@ -33,6 +33,7 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
         .unwrap_or_else(|| situation(cluster, observed, policy, memory));
     plan.findings.extend(overridden_settings::findings(cluster, observed));
     plan.findings.extend(promotion::unconfirmed_epochs(cluster));
+    plan.findings.extend(crate::assessments::checked_wal::findings(cluster, observed));
     let stopped = crate::situations::by_hand::stopped_members(cluster, observed, policy, &plan.findings);
     plan.findings.extend(stopped);
     if plan.settled() {

@@ -80,6 +80,19 @@ pub(crate) struct HealthySince {
     pub(crate) since: Tick,
 }
 
+/// The controller's timers for a leader that refuses logins or has a slow disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct ServiceMemory {
+    /// Since when the logins of this epoch's leader have failed, and its flush LSN at that time.
+    pub(crate) refusing: Option<(Epoch, Tick, Lsn)>,
+    /// The epoch that was ended for failing logins, until a leader's logins work again.
+    pub(crate) left_for_logins: Option<Epoch>,
+    /// Since when the disk of this epoch's leader has been far slower than a standby's.
+    pub(crate) slow: Option<(Epoch, Tick)>,
+    /// The last request for a switchover from a slow disk.
+    pub(crate) left_for_disk: Option<(Epoch, Tick)>,
+}
+
 /// When an awaited member was last seen to start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Starts {
@@ -112,6 +125,9 @@ pub struct Memory {
     pub(crate) cut: Option<Tick>,
     /// The time since which the leader's Postgres has not answered its node, although standbys still receive messages from it.
     pub(crate) hung: Option<Tick>,
+    pub(crate) service: ServiceMemory,
+    /// How far the chosen leader of an epoch has replayed, and when it got there.
+    pub(crate) replay: Option<(Epoch, Lsn, Tick)>,
     /// The recently lost leaders with their epochs and the time of each loss, oldest first.
     pub(crate) lost: Vec<(Epoch, MemberId, Tick)>,
     /// The epochs whose promotion has failed since the last confirmed epoch, with the time of each failure.
@@ -147,6 +163,12 @@ pub struct Memory {
 }
 
 impl Memory {
+    /// Returns when the replay of this epoch's chosen leader last advanced.
+    pub(crate) fn note_replay(&mut self, epoch: Epoch, replayed: Lsn, now: Tick) -> Tick {
+        let standing = self.replay.filter(|(of, at, _)| *of == epoch && *at >= replayed);
+        self.replay.insert(standing.unwrap_or((epoch, replayed, now))).2
+    }
+
     /// Returns when this controller first saw the cluster's current revision. A new revision resets the timers of the previous one.
     pub(crate) fn phase_began(&mut self, cluster: &ClusterRecord, now: Tick) -> Tick {
         match self.phase {

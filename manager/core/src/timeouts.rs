@@ -32,7 +32,7 @@ pub struct Policy {
     pub cut_patience: Duration,
     /// How long after the confirmation of an epoch a far standby may still be logging in. It is zero without distance.
     pub first_stream: Duration,
-    /// How long the promotion of a chosen leader may take.
+    /// How long the promotion of a chosen leader may take, from the last progress of its replay.
     pub promotion_deadline: Duration,
     /// How long a switchover's checkpoint may take. `drain_deadline` limits the clean stop that follows, while the target catches up.
     pub checkpoint_deadline: Duration,
@@ -57,6 +57,12 @@ pub struct Policy {
     /// How long a leader is kept whose Postgres accepts connections but answers nothing. Standbys may still receive messages, because
     /// WAL senders keep running while backends hang.
     pub hung_patience: Duration,
+    /// How long a leader is kept that refuses logins. A standby that shares the cause has tested its own logins by then.
+    pub refusal_patience: Duration,
+    /// How long a leader is kept whose disk is far slower than a standby's. A checkpoint or a backup slows a disk for less time.
+    pub slow_patience: Duration,
+    /// The least time between two switchovers for a slow disk, because the load that slows it may follow the leader.
+    pub slow_pause: Duration,
     /// How long a leader is kept whose Postgres answers neither its node nor a standby. A probe that spans a pause of the host fails
     /// before the standbys have reconnected.
     pub mute_patience: Duration,
@@ -70,7 +76,8 @@ pub struct Policy {
     /// How long nodes may run primaries without an answer from a controller.
     pub lease: LeaseTimes,
     /// A standby that has not streamed for this long leaves the sync set, if enough others stream.
-    /// With less time than a restart takes, it would only leave and rejoin.
+    /// With less time than a restart takes, it would only leave and rejoin. An election waits as long for a host that may have more WAL
+    /// than a restarted member.
     pub shrink_after: Duration,
     /// The silence of a node after which the successors of its members are copied. Most restarts of a host are shorter.
     pub early_copy_after: Duration,
@@ -119,6 +126,9 @@ impl Default for Policy {
             fetch_deadline: Duration::from_secs(60),
             fetch_again: Duration::from_secs(120),
             hung_patience: Duration::from_secs(10),
+            refusal_patience: Duration::from_secs(4),
+            slow_patience: Duration::from_secs(60),
+            slow_pause: Duration::from_secs(3600),
             mute_patience: Duration::ZERO,
             rebuild_pause: Duration::from_secs(60),
             lost_max: 4,

@@ -50,6 +50,12 @@ impl Lsn {
     pub const fn bytes_since(self, earlier: Self) -> Bytes {
         Bytes(self.0.saturating_sub(earlier.0))
     }
+
+    /// Whether a flush position is certain to be the end of a record. Postgres flushes and sends a part of a record only up to the end of
+    /// a page, and no build has smaller pages than 1 KiB.
+    pub const fn is_record_end(self) -> bool {
+        !self.0.is_multiple_of(1024)
+    }
 }
 impl fmt::Display for Lsn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

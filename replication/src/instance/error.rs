@@ -109,6 +109,8 @@ pub enum InstanceError {
     NothingToRelay { epoch: Epoch },
     #[error("this Postgres is not prepared for a promotion in epoch {epoch}")]
     NotPrepared { epoch: Epoch },
+    #[error("its logins wait for a lock on a catalog, so Postgres restarts without clients before its promotion")]
+    RestartsUnderLock,
     #[error("the position is not known yet: Postgres is still replaying")]
     StillReplaying,
     #[error("the upstream is on timeline {found} after a checkpoint, expected {expected}")]

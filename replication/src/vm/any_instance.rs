@@ -178,6 +178,11 @@ impl AnyInstance {
         }
     }
 
+    /// The disks of a microVM are files on its volume.
+    pub async fn time_flush(&self) -> Done<Duration> {
+        self.guarded().time_flush().await
+    }
+
     pub async fn check_storage(&self) -> Done<Bytes> {
         match self {
             Self::OnHost(instance) => instance.check_storage().await,

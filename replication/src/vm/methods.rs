@@ -92,6 +92,8 @@ methods! {
     Asks has_gateway_role() -> Done<bool>;
     Asks try_login(host: ref str, database: ref str, role: ref str, password: ref Secret) -> LoginResult;
     Asks try_local_login(database: ref str) -> LoginResult;
+    Asks test_login(database: ref str, last: opt service::Logins) -> Option<service::Logins>;
+    Asks end_replay_blockers() -> Done<u64>;
     Asks setting_contexts() -> Done<BTreeMap<String, String>>;
     Asks refusal_in_session(database: ref str, settings: ref Settings, contexts: ref BTreeMap<String, String>) -> Option<String>;
     Steers open_clients() -> Done;

@@ -208,6 +208,9 @@ impl Member {
             following: None,
             trust_serial: 0,
             lacks_checksums: false,
+            service: Default::default(),
+            marks: None,
+            lost: None,
         }
     }
 
@@ -221,6 +224,8 @@ impl Member {
                 replayed: data.position().lsn,
                 position: Some(data.position()),
                 expects: None,
+                replay: None,
+                is_recovered: false,
                 relays_to: BTreeSet::new(),
                 slots: BTreeSet::new(),
                 unfinished: None,

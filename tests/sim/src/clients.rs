@@ -122,7 +122,7 @@ impl World {
             return self.answer(to, client, row, Answer::Refused);
         };
         let timeline = match run.mode {
-            Mode::Primary { timeline, .. } if run.takes_writes() => timeline,
+            Mode::Primary { timeline, .. } if run.takes_writes() && !run.symptoms.refuses_logins => timeline,
             _ => return self.answer(to, client, row, Answer::Refused),
         };
         let end = data.wal.write(timeline, WalContent::Row(row));

@@ -5,6 +5,7 @@ use crate::faults::FaultKind;
 use crate::machine::{Data, Work};
 use crate::wal::Wal;
 use crate::world::{World, member_id};
+use pgstead_types::report::wal_marks::LostWal;
 use pgstead_types::{Epoch, Incarnation, MemberId};
 use std::time::Duration;
 
@@ -94,8 +95,10 @@ impl World {
             let given_up = |incarnation| self.cluster().is_some_and(|cluster| cluster.is_abandoned(incarnation));
             let held =
                 self.machines[n].data().map(|data| data.incarnation).filter(|incarnation| given_up(*incarnation));
+            let lost = self.lost_wal(n).filter(|_| held.is_none());
             let disk = &mut self.machines[n].disk;
-            disk.kept.extend(held.map(|incarnation| incarnation.number));
+            disk.notes.lost = lost.or(disk.notes.lost);
+            disk.kept.extend(held.map(|incarnation| incarnation.number).or(lost.map(|lost| lost.incarnation)));
             if let Some(data) = disk.data.take().filter(|data| data.complete) {
                 disk.aside = Some(data);
             }
@@ -107,6 +110,13 @@ impl World {
         }
         self.become_copy(n, source, incarnation);
         Part::Done
+    }
+
+    /// The acknowledged WAL that the member's marks show, and that the leader lacks.
+    fn lost_wal(&self, n: usize) -> Option<LostWal> {
+        let (cluster, old) = (self.cluster()?, self.machines[n].data()?.incarnation);
+        let marks = self.machines[n].disk.notes.marks.filter(|marks| marks.incarnation == old)?;
+        Some(LostWal { incarnation: old.number, range: marks.lacking_in(cluster, cluster.config()?)? })
     }
 
     fn become_copy(&mut self, n: usize, source: Data, incarnation: Incarnation) {

@@ -5,6 +5,7 @@ use crate::faults::FaultKind;
 use crate::machine::{Daemon, Disk, Work};
 use crate::world::{CLUSTER, Event, World, member_id};
 use pgstead_agent::Action;
+use pgstead_agent::wal_watch::{WalWatch, needs_replay};
 use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::update::{awaits_positions, calc_gauge_pause};
@@ -58,6 +59,7 @@ impl World {
             findings: Vec::new(),
             replay_paused_since: None,
             measured_at: None,
+            wal_watch: WalWatch::found(machine.disk.notes.marks),
             served_copies: BTreeSet::new(),
             tried_sources: BTreeSet::new(),
         });
@@ -150,6 +152,9 @@ impl World {
             following: self.following_seen(n, cluster),
             trust_serial: 0,
             lacks_checksums: false,
+            service: machine.service_seen(),
+            marks: None,
+            lost: notes.lost,
         }
     }
 
@@ -184,6 +189,7 @@ impl World {
         let held = record.clusters.get(&CLUSTER).filter(|cluster| cluster.held(member_id(n)).is_some());
         let seen = held.map(|cluster| {
             let mut seen = self.member_report(n, cluster);
+            self.watch_wal(n, cluster, &mut seen);
             crate::others::add_progress(&record, cluster, &mut seen);
             let next =
                 pgstead_agent::decide_while_serving(cluster, member_id(n), &seen, &self.copiers(n, cluster.epoch));
@@ -210,6 +216,22 @@ impl World {
         self.report(n, record.revision, members);
     }
 
+    /// Updates the marks of the member's WAL, and ends a reader that blocks a needed replay.
+    fn watch_wal(&mut self, n: usize, cluster: &ClusterRecord, seen: &mut MemberReport) {
+        let now = self.own(n);
+        let machine = &mut self.machines[n];
+        let Some(daemon) = machine.daemon.as_mut() else { return };
+        daemon.wal_watch.look(cluster, seen, now);
+        machine.disk.notes.marks = daemon.wal_watch.marks();
+        if let Some(run) = machine.run.as_mut().filter(|run| run.symptoms.blocks_replay && needs_replay(cluster, seen))
+        {
+            run.symptoms.blocks_replay = false;
+            self.say(format!("{:<9} ends the reader that blocks its replay", World::member_name(n)));
+            self.replay(n);
+            self.touch(n);
+        }
+    }
+
     /// Turns the volume of a lost member that the record has forgotten into an orphan. A later member on this node gets a new volume.
     fn leave_volume(&mut self, n: usize, record: &Record) {
         let cluster = record.clusters.get(&CLUSTER);
@@ -219,6 +241,7 @@ impl World {
         let machine = &mut self.machines[n];
         if is_left && machine.has_volume() && machine.run.is_none() {
             machine.disk = Disk::default();
+            machine.daemon.iter_mut().for_each(|daemon| daemon.wal_watch = WalWatch::default());
             machine.orphans += 1;
             self.count("volumes left to a person");
         }

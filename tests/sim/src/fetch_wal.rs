@@ -67,7 +67,7 @@ impl World {
             self.checks.break_rule(format!("app-{} fetches log that does not continue its own", n + 1));
             return false;
         }
-        let upto = (0..=source.flushed).rfind(|count| source.wal.lsn(*count) <= upto.lsn).unwrap_or(0);
+        let upto = (0..=source.readable()).rfind(|count| source.wal.lsn(*count) <= upto.lsn).unwrap_or(0);
         let upto = if broken { data.flushed + upto.saturating_sub(data.flushed) / 2 } else { upto };
         let Some(more) = source.wal.records().get(data.flushed..upto).filter(|more| !more.is_empty()) else {
             return false;

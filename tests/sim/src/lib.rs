@@ -43,6 +43,7 @@ pub mod rollback;
 pub mod run;
 pub mod scenario;
 pub mod sessions;
+pub mod sick_hosts;
 pub mod sleep;
 pub mod slow_members;
 pub mod wal;

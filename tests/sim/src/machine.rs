@@ -3,10 +3,13 @@
 use crate::clock::Clock;
 use crate::controller::Controller;
 use crate::pool::{Pool, PoolLevel};
+use crate::sick_hosts::Symptoms;
 use crate::wal::Wal;
 use crate::world::{CLUSTER, DEPLOYMENT, Event, member_id};
 use pgstead_agent::Action;
+use pgstead_agent::wal_watch::WalWatch;
 use pgstead_types::record::SyncSet;
+use pgstead_types::report::wal_marks::{LostWal, WalMarks};
 use pgstead_types::report::{
     CleanStop, ClientAccess, DataIdentity, DataSeen, NodeReport, PostgresSeen, PrimarySeen, PromiseAnswer,
     ReceiverSeen, SenderSeen, SetBy, StandbySeen, Unfinished, Upstream, Working,
@@ -36,6 +39,10 @@ pub struct Machine {
     pub boot_time: Duration,
     /// How much longer each Postgres replays its WAL before it accepts connections.
     pub recovery_time: Duration,
+    /// How long a running standby takes to replay one record.
+    pub replay_pace: Duration,
+    /// A snapshot of the disk, to which a fault may set it back.
+    pub older_disk: Option<Disk>,
     /// The guard has stopped the last Postgres because its lease ended.
     pub stopped_by_lease: bool,
     /// The volume is full, so no more can be written to it.
@@ -88,6 +95,7 @@ pub struct Daemon {
     pub replay_paused_since: Option<Tick>,
     /// When the daemon last measured its members' load.
     pub measured_at: Option<Tick>,
+    pub wal_watch: WalWatch,
 }
 
 /// A granted lease: its end on the node's own clock, and the revision of the record that it is valid for.
@@ -116,7 +124,7 @@ pub struct Work {
     pub rebuilds: bool,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Disk {
     pub data: Option<Data>,
     /// The old, complete data that is set aside until a running copy has replaced it.
@@ -131,7 +139,7 @@ pub struct Disk {
 }
 
 /// The node's durable state about its member, stored outside the volume. Each change is synced before it takes effect.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Notes {
     pub promised: Epoch,
     pub answer: Option<PromiseAnswer>,
@@ -145,6 +153,8 @@ pub struct Notes {
     pub fetch: Option<NotedFetch>,
     /// How often the daemon has found the sync set overridden.
     pub overrides: u32,
+    pub marks: Option<WalMarks>,
+    pub lost: Option<LostWal>,
 }
 
 /// A fetch of WAL from another candidate. The node saves this before it changes the member's WAL.
@@ -172,6 +182,10 @@ pub struct Data {
     pub corrupted: bool,
     /// The newest timeline whose history file the standby has received from an upstream, or 0.
     pub newest_history: u32,
+    /// The number of WAL records before a damaged one.
+    pub damaged_at: Option<usize>,
+    /// After this many records, the first pages of an unfinished record follow, up to this LSN.
+    pub unfinished_record: Option<(usize, Lsn)>,
 }
 
 impl Data {
@@ -187,6 +201,8 @@ impl Data {
             removed: 0,
             corrupted: false,
             newest_history: 0,
+            damaged_at: None,
+            unfinished_record: None,
         }
     }
     /// A newer timeline whose history file the standby has, but none of its WAL.
@@ -196,6 +212,10 @@ impl Data {
     /// Truncates the WAL as a crash does. The first `kept` records survive, and synced records always do.
     pub fn lose_after(&mut self, kept: usize) {
         self.wal.truncate(kept.max(self.flushed));
+    }
+    /// The number of WAL records that a recovery would find.
+    pub fn readable(&self) -> usize {
+        self.damaged_at.map_or(self.flushed, |sound| sound.min(self.flushed))
     }
     pub fn flushed_lsn(&self) -> Lsn {
         self.wal.lsn(self.flushed)
@@ -242,11 +262,16 @@ pub struct Run {
     pub certificate: bool,
     pub receiver: Option<Receiver>,
     pub replayed: usize,
+    /// A slow replay works on its next record.
+    pub is_replay_due: bool,
+    pub symptoms: Symptoms,
     /// The value of `max_connections`, which is fixed while Postgres runs.
     pub max_connections: u64,
     /// The minor version of Postgres.
     pub minor: u16,
     pub recovered: bool,
+    /// Whether a WAL receiver has run. Its position then counts, and not the end of replay.
+    pub has_received: bool,
     /// The timeline that the standby's recovery is heading for. It is set when Postgres starts, and again by each new upstream.
     pub recovery_target: u32,
     /// The epoch in which this standby relays WAL to the `admitted` standbys.
@@ -376,6 +401,8 @@ impl Machine {
             slow_volume: 1,
             boot_time: Duration::ZERO,
             recovery_time: Duration::ZERO,
+            replay_pace: Duration::ZERO,
+            older_disk: None,
             stopped_by_lease: false,
             full: false,
             pool: Pool::new(format!("/n{}", n + 1)),
@@ -460,8 +487,10 @@ impl Machine {
                     streaming: receiver.streaming,
                     silent_ms: now.since(receiver.last_message_at).as_millis() as u64,
                 }),
-                replayed: data.wal.lsn(run.replayed),
-                position: run.recovered.then(|| data.wal.position(data.flushed)),
+                replayed: data.wal.lsn(self.replayed(run, data)),
+                replay: self.replay_seen(run, data),
+                is_recovered: !run.has_received,
+                position: run.recovered.then(|| run.received(data)),
                 expects: run.recovered.then(|| data.expects()).flatten().map(pgstead_types::Timeline),
                 relays_to: run.relays_to(),
                 slots: run.slots.clone(),

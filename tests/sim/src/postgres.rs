@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 mod promotion;
+mod replay;
 
 /// A message between a WAL sender and a WAL receiver.
 #[derive(Clone, Debug)]
@@ -75,6 +76,10 @@ impl World {
         if machine.full {
             return false;
         }
+        // Recovery takes a damaged record for the end of the WAL.
+        if let Some(sound) = data.damaged_at.take() {
+            data.wal.truncate(sound);
+        }
         // History files beyond the target timeline are placeholders from promotions that did not happen, and are removed.
         let own = data.wal.timeline(data.wal.len());
         let recovery_target = own.max(data.newest_history);
@@ -101,6 +106,9 @@ impl World {
             certificate: false,
             receiver: None,
             replayed: 0,
+            is_replay_due: false,
+            symptoms: Default::default(),
+            has_received: false,
             max_connections,
             minor,
             recovered: false,
@@ -251,7 +259,7 @@ impl World {
             PostgresEvent::Recovered => {
                 if let Some((run, data)) = self.machines[n].live() {
                     run.recovered = true;
-                    run.replayed = data.wal.len();
+                    run.replayed = data.damaged_at.unwrap_or(data.wal.len());
                 }
                 self.touch(n);
             }
@@ -263,11 +271,8 @@ impl World {
                 }
             }
             PostgresEvent::Flushed { upto } => self.on_flushed(n, upto),
-            PostgresEvent::Replay => {
-                if let Some((run, data)) = self.machines[n].live() {
-                    run.replayed = data.wal.replays(run.replayed, data.flushed, run.max_connections);
-                }
-            }
+            PostgresEvent::Replay => self.replay(n),
+            PostgresEvent::RecordReplayed => self.on_record_replayed(n),
             PostgresEvent::KeepAlive => self.keep_alive(n),
             PostgresEvent::PromotionBegins => self.begin_promotion(n),
             PostgresEvent::PromotionEnds => self.end_promotion(n),
@@ -300,6 +305,10 @@ impl World {
         self.serial += 1;
         let connection = self.serial;
         let now = self.own(n);
+        if self.machines[n].is_replay_behind() {
+            // Postgres connects only when it has replayed the WAL on its own disk.
+            return self.inner(Duration::from_millis(RETRY_MS), n, PostgresEvent::StartReceiver);
+        }
         let Some((run, data)) = self.machines[n].live() else { return };
         // A head is fed by `following`.
         let Some(upstream) = run.upstream.filter(|of| of.leader != data.incarnation.member) else { return };
@@ -527,6 +536,7 @@ impl World {
         match message {
             Message::Accepted => {
                 receiver.streaming = true;
+                run.has_received = true;
                 self.touch(n);
             }
             Message::Refused => {

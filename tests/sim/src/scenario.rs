@@ -143,7 +143,7 @@ fn request(world: &mut World, change: ClusterChange) -> Result<(), String> {
 }
 
 /// Resolves a script's name for a machine: `n2`, `app-2`, `leader`, `controller`, or `standby` (the first member that does not lead).
-fn resolve_machine(world: &World, text: &str) -> Result<usize, String> {
+pub(crate) fn resolve_machine(world: &World, text: &str) -> Result<usize, String> {
     let leader = world.leader().ok_or_else(|| "nobody leads now".to_string());
     let number = |text: &str| text.parse::<usize>().ok().and_then(|n| n.checked_sub(1));
     match text {
@@ -523,7 +523,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.calm();
             Ok(())
         }
-        others => crate::home::command(world, others),
+        others => crate::sick_hosts::command(world, others).unwrap_or_else(|| crate::home::command(world, others)),
     }
 }
 
@@ -607,6 +607,8 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
             let n = resolve_machine(world, &key["duty-of-".len()..])?;
             world.cluster().map_or("none", |cluster| cluster.duty(member_id(n)).in_words()).to_string()
         }
+        // The members that keep old data for the operator.
+        "kept" => (0..world.members).filter(|n| !world.machines[*n].disk.kept.is_empty()).count().to_string(),
         "settled" => if unsettled(world).is_none() { "yes" } else { "no" }.to_string(),
         "finding" => {
             let known = world.findings.0.iter().any(|finding| finding.code.as_str() == value);

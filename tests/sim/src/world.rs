@@ -127,6 +127,8 @@ pub enum PostgresEvent {
         upto: usize,
     },
     Replay,
+    /// A slow replay has finished one record.
+    RecordReplayed,
     KeepAlive,
     PromotionBegins,
     PromotionEnds,

@@ -182,6 +182,9 @@ pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> M
         following: None,
         trust_serial: 0,
         lacks_checksums: false,
+        service: Default::default(),
+        marks: None,
+        lost: None,
     }
 }
 pub(crate) fn standby(upstream: Option<(MemberId, u64)>, position: Option<Position>) -> PostgresSeen {
@@ -191,6 +194,8 @@ pub(crate) fn standby(upstream: Option<(MemberId, u64)>, position: Option<Positi
         replayed: Lsn(0),
         position,
         expects: None,
+        replay: None,
+        is_recovered: false,
         relays_to: Default::default(),
         slots: Default::default(),
         unfinished: None,

@@ -166,6 +166,9 @@ pub fn observations(record: &Record) -> Observations {
         following: None,
         trust_serial: 0,
         lacks_checksums: false,
+        service: Default::default(),
+        marks: None,
+        lost: None,
     };
     let sender = |n: u128, behind: u64| SenderSeen {
         name: first_incarnation(n).to_string(),
@@ -195,6 +198,8 @@ pub fn observations(record: &Record) -> Observations {
             replayed: Lsn(flushed.0 - behind),
             position: Some(Position { timeline: Timeline(2), lsn: Lsn(flushed.0 - behind) }),
             expects: None,
+            replay: None,
+            is_recovered: false,
             relays_to: BTreeSet::new(),
             slots: BTreeSet::new(),
             unfinished: None,

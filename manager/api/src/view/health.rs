@@ -72,6 +72,9 @@ fn judge_asleep(world: &World<'_>, members: &[MemberView]) -> (Health, String) {
 /// Judges a confirmed cluster without a fresh report of its primary. The leader may still commit behind a broken line to the controller, or
 /// without its daemon. The controller then hears that from the standbys.
 fn judge_unseen_leader(world: &World<'_>, cluster: &ClusterRecord, leader: &str) -> (Health, String) {
+    if let Some(locked) = finding::first_with(world, cluster, &[FindingCode::LoginsWait]) {
+        return (Health::WritesWait, locked.message.clone());
+    }
     let Some(config) =
         cluster.config().filter(|_| finding::first_with(world, cluster, &[FindingCode::DaemonUnreachable]).is_some())
     else {
@@ -215,7 +218,14 @@ fn judge_members(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberVi
     if let Some(found) = finding::first_with(
         world,
         cluster,
-        &[FindingCode::ReplayStalled, FindingCode::ReplayDelayed, FindingCode::SettingsRefused],
+        &[
+            FindingCode::WalDamaged,
+            FindingCode::SlowDisk,
+            FindingCode::StandbyLoginFails,
+            FindingCode::ReplayStalled,
+            FindingCode::ReplayDelayed,
+            FindingCode::SettingsRefused,
+        ],
     ) {
         return (Health::Degraded, found.message.clone());
     }

@@ -85,6 +85,9 @@ pub struct MemberObserved {
     pub lag_bytes: Option<u64>,
     /// How far its replay is behind the leader's flushed WAL.
     pub replay_lag_bytes: Option<u64>,
+    /// The usual time to flush one block beside its WAL, in microseconds. It is absent while unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flush_us: Option<u64>,
     /// The full version of the running Postgres, such as `17.2`; `null` if unknown.
     #[serde(default)]
     pub postgres_running: Option<String>,
@@ -263,6 +266,7 @@ impl MemberObserved {
             replayed_lsn,
             lag_bytes: lag.flush,
             replay_lag_bytes: lag.replay,
+            flush_us: report.service.flush_us.filter(|_| !stale),
             postgres_running: versions.map(|versions| versions.running.clone()),
             postgres_installed: versions.map(|versions| versions.installed.clone()),
             promised_epoch: report.promised,

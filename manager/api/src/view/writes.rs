@@ -4,6 +4,7 @@ use super::World;
 use crate::backend_answers::finding_list::Subject;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::PrimarySeen;
+use pgstead_types::report::service::Logins;
 use pgstead_types::{FindingCode, MemberId, Trouble, settings};
 
 /// Findings of a node whose gateway takes no clients.
@@ -32,15 +33,23 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         ));
     }
     let observed = world.observed?;
-    if let Some(finding) =
-        super::finding::first_with(world, cluster, &[FindingCode::CommitsWait, FindingCode::LoginFails])
-    {
+    if let Some(finding) = super::finding::first_with(
+        world,
+        cluster,
+        &[FindingCode::CommitsWait, FindingCode::LoginFails, FindingCode::LoginsWait],
+    ) {
         return Some(finding.message.clone());
     }
     if cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on) {
         return Some(
             "the spec sets default_transaction_read_only: transactions are read-only unless they say otherwise".into(),
         );
+    }
+    if world.fresh(leader.id).is_some_and(|seen| seen.report.service.logins == Some(Logins::ReadOnly)) {
+        let database = &cluster.spec.database;
+        return Some(format!(
+            "transactions in database {database} begin as read-only; look for default_transaction_read_only"
+        ));
     }
     // Any of them would do.
     let is_down =

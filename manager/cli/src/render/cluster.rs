@@ -285,10 +285,12 @@ pub fn members(all: &[MemberView], width: u16) -> String {
     let rows = all.iter().map(|one| {
         let mut row = vec![one.cluster.name.clone()];
         row.extend(member_row(one));
+        let flush = one.observed.as_ref().and_then(|seen| seen.flush_us);
+        row.insert(row.len() - 1, or_dash(flush.map(|time| format!("{:.1} ms", time as f64 / 1000.0))));
         row
     });
     table(
-        &["cluster", "member", "node", "role", "state", "behind", "replay", "sync", "pg", "doing"],
+        &["cluster", "member", "node", "role", "state", "behind", "replay", "sync", "pg", "flush", "doing"],
         rows.collect(),
         width,
     )

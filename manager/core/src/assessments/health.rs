@@ -1,6 +1,6 @@
 //! Assesses unhealthy members: which must not lead, which need a rebuild, and how long a repeated rebuild is delayed.
 
-use super::lease;
+use super::{lease, service};
 use crate::memory::{Memory, Rebuilds};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
@@ -21,7 +21,11 @@ pub(crate) fn troubles<'a>(
 }
 
 pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
-    let speaks_against = |id: &MemberId| troubles(cluster, observed, *id).any(Trouble::disqualifies_as_leader);
+    let speaks_against = |id: &MemberId| {
+        let report = observed.last(cluster, *id);
+        troubles(cluster, observed, *id).any(Trouble::disqualifies_as_leader)
+            || report.is_some_and(|report| report.damaged_wal().is_some() || service::is_poor(&report.service))
+    };
     cluster.members.keys().copied().filter(speaks_against).collect()
 }
 
@@ -132,7 +136,12 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
         let text = format!("{}: {trouble}{next}", member.name);
         Finding::error(trouble.code(), text).on_cluster(cluster.id).on_member(member.id).on_node(member.node)
     };
-    let of = |member| troubles(cluster, observed, member);
+    // Damaged WAL has a finding of its own.
+    let of = |member| {
+        let is_damaged = observed.last(cluster, member).is_some_and(|report| report.damaged_wal().is_some());
+        let is_told = move |trouble: &&Trouble| is_damaged && matches!(trouble, Trouble::RecoveryStuck { .. });
+        troubles(cluster, observed, member).filter(move |trouble| !is_told(trouble))
+    };
     cluster.members.values().flat_map(|member| of(member.id).map(move |trouble| about(member, trouble))).collect()
 }
 

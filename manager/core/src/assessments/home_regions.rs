@@ -1,10 +1,8 @@
 //! Compares the members' regions with the spec's `leader_regions` and `members_in`.
 
-use super::promises::Promises;
 use crate::observed::Observed;
 use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
-use pgstead_types::report::PromiseAnswer;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -37,38 +35,4 @@ pub(crate) fn misplaced(cluster: &ClusterRecord, observed: &Observed) -> BTreeSe
         cluster.spec.members_allowed_in(region).is_some_and(|allowed| there.count() > allowed)
     };
     cluster.lasting_members().filter(|member| is_crowded(region_of(observed, member))).map(|member| member.id).collect()
-}
-
-/// Returns a candidate in a better region, or with a higher priority, if it has exactly the WAL of `best`. So the choice cannot lose a
-/// commit. Neither outweighs another reason to prefer or to avoid a candidate.
-pub(crate) fn among_equals(
-    cluster: &ClusterRecord,
-    observed: &Observed,
-    promises: &Promises,
-    best: PromiseAnswer,
-    preferred: Option<MemberId>,
-    passed_over: &BTreeSet<MemberId>,
-) -> PromiseAnswer {
-    if (!cluster.spec.names_home() && cluster.differing.members.is_empty())
-        || preferred == Some(best.incarnation.member)
-    {
-        return best;
-    }
-    let last_leader = cluster.configs.last().map(|config| config.leader.member);
-    let is_equal = |answer: &PromiseAnswer| {
-        let member = answer.incarnation.member;
-        answer.position == best.position
-            && Some(member) != last_leader
-            && !passed_over.contains(&member)
-            && !cluster.is_leaving(member)
-            && !cluster.is_extra(member)
-            && !cluster.is_barred(member)
-            && !cluster.precedes_fork(answer.incarnation, answer.position)
-    };
-    let order = |answer: &PromiseAnswer| {
-        let member = cluster.members.get(&answer.incarnation.member);
-        member.map_or((true, usize::MAX, Reverse(0)), |member| preference(cluster, observed, member))
-    };
-    // The first of several minima wins, so `best` stays unless another region is strictly better.
-    std::iter::once(best).chain(promises.values().copied().filter(is_equal)).min_by_key(order).unwrap_or(best)
 }

@@ -36,7 +36,7 @@ pub(crate) fn disconnected_standbys<'a>(
 }
 
 /// Whether the standby is still replaying its local WAL. Postgres connects to its upstream only after that.
-fn is_replaying(standby: &StandbySeen) -> bool {
+pub(crate) fn is_replaying(standby: &StandbySeen) -> bool {
     standby.position.is_some_and(|position| position.lsn.bytes_since(standby.replayed) > CAUGHT_UP)
 }
 

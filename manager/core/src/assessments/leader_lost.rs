@@ -1,14 +1,14 @@
 //! Decides whether the leader is lost: its Postgres has exited or hangs, its node is disconnected or silent, or its standbys cannot
 //! reach it. Only an exit that its own node reports needs no standby as a witness.
 
-use super::{leader_isolation, lease};
+use super::{leader_isolation, lease, service};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochReason, MemberRecord};
 use pgstead_types::report::{PostgresSeen, PrimarySeen};
 use pgstead_types::text::counted;
-use pgstead_types::{Finding, FindingCode, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, MemberId, Tick, Trouble};
 
 /// The controller's conclusion about the leader of a promoted or confirmed epoch.
 pub(crate) enum LeaderSeen<'a> {
@@ -149,6 +149,13 @@ pub(crate) fn leader_seen<'a>(
                 finding: about(Finding::error(FindingCode::LeaderEnded, text)),
             }
         }
+        // The standbys replay the lock, and a failover would only end the sessions that still work.
+        PostgresSeen::Unresponsive { .. }
+            if let Some(finding) = service::lock_finding(cluster, member, &report.service) =>
+        {
+            memory.hung = None;
+            LeaderSeen::Unsure { until: standbys.next.map(|left| observed.now + left), finding }
+        }
         // WAL senders keep running while backends hang on a disk or a lock. A standby that still receives messages therefore does not
         // prove that commits work.
         PostgresSeen::Unresponsive { why } => {
@@ -156,7 +163,16 @@ pub(crate) fn leader_seen<'a>(
             let until = since + policy.hung_patience;
             let text = format!("the Postgres of leader {name} does not answer its node: {why}");
             // Any reachable standby is enough to replace a hung leader, even a cascaded one that is no witness.
-            if observed.now >= until && standbys.connected + standbys.inconclusive > 0 {
+            // Without any, the leader is restarted. Its node waits longer before it calls Postgres hung.
+            let is_alone = || {
+                let runs = |other: MemberId| {
+                    let report = observed.fresh(cluster, other, policy);
+                    report.is_some_and(|report| !matches!(report.postgres, PostgresSeen::Down { .. }))
+                };
+                report.troubles.iter().any(|trouble| matches!(trouble, Trouble::Hung { .. }))
+                    && !cluster.members.keys().any(|other| *other != leader && runs(*other))
+            };
+            if observed.now >= until && (standbys.connected + standbys.inconclusive > 0 || is_alone()) {
                 let finding = about(Finding::error(FindingCode::LeaderHung, text));
                 return LeaderSeen::Lost { reason: EpochReason::PostgresHung, finding };
             }

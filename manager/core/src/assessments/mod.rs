@@ -4,6 +4,8 @@
 pub mod addresses;
 pub(crate) mod by_hand;
 pub mod candidate_ranking;
+pub(crate) mod checked_wal;
+pub(crate) mod equal_candidates;
 pub mod evacuation;
 pub mod evidence;
 pub(crate) mod extras;
@@ -28,6 +30,7 @@ pub mod rebuild;
 pub mod recovered_record;
 pub mod replays;
 pub(crate) mod room;
+pub(crate) mod service;
 pub mod slots;
 pub mod streaming;
 pub(crate) mod zone_survival;

@@ -5,6 +5,8 @@ use super::{health, recovered_record};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::report::StandbySeen;
+use pgstead_types::report::wal_marks::Replay;
 
 /// The reason why a member must be rebuilt. `None` if it can continue with its data.
 pub(crate) fn why_rebuild(
@@ -29,7 +31,9 @@ pub(crate) fn why_rebuild(
     if let Some(why) = health::wants_other_data(cluster, observed, member.id) {
         return Some(why);
     }
-    let position = report.as_standby().filter(|standby| standby.upstream.is_none())?.position?;
+    // Only the end of replay shows whether the WAL beyond the fork has whole records, which may prove a loss.
+    let has_replayed = |standby: &&StandbySeen| standby.replay != Some(Replay::Continues);
+    let position = report.as_standby().filter(|standby| standby.upstream.is_none()).filter(has_replayed)?.position?;
     match cluster.may_follow(position) {
         Some(false) => Some(format!("its log ends at {position}, outside the leader's history")),
         Some(true) | None => None,

@@ -168,6 +168,9 @@ impl World {
             following: None,
             trust_serial: 0,
             lacks_checksums: false,
+            service: Default::default(),
+            marks: None,
+            lost: None,
         };
         let report = NodeReport {
             addresses: Default::default(),
@@ -266,6 +269,8 @@ impl World {
             replayed: Lsn(END - lag),
             position: Some(at(2, END - lag)),
             expects: None,
+            replay: None,
+            is_recovered: false,
             relays_to: BTreeSet::new(),
             slots: BTreeSet::new(),
             unfinished: None,
@@ -358,6 +363,8 @@ impl World {
                 replayed: position.lsn,
                 position: Some(position),
                 expects: None,
+                replay: None,
+                is_recovered: false,
                 relays_to: BTreeSet::new(),
                 slots: BTreeSet::new(),
                 unfinished: None,

@@ -7,7 +7,9 @@ use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::pause;
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
-use crate::assessments::{far_standbys, health, home_regions, lease, missing_software, recovered_record};
+use crate::assessments::{
+    checked_wal, equal_candidates, far_standbys, health, lease, missing_software, recovered_record,
+};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -46,7 +48,8 @@ pub(crate) fn plan(
         return Plan::change(change);
     }
     let leases = lease::leases(cluster, observed, policy, memory);
-    let promises = promises(cluster, observed, policy, memory);
+    let mut promises = promises(cluster, observed, policy, memory);
+    let forked_early = checked_wal::correct(cluster, observed, &mut promises);
     let lacking = recovered_record::waits_for(cluster, observed, policy, &promises.keys().copied().collect());
     if reason == EpochReason::Forced
         && (lacking.is_some() || !forced_failover::needs_no_force(cluster, observed, &promises))
@@ -72,17 +75,21 @@ pub(crate) fn plan(
     // No other member may lead a paused cluster, so only damaged data counts against its leader.
     let kept = pause::kept_leader(cluster, observed);
     passed_over.retain(|member| Some(*member) != kept || health::is_corrupted(cluster, observed, *member));
-    let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
+    passed_over.extend(&forked_early);
+    let vouches = checked_wal::vouching(cluster, observed, &promises.keys().copied().collect());
+    let mut vouching = promises.clone();
+    vouching.retain(|incarnation, _| vouches.contains(incarnation));
+    let chosen = match rank(cluster, &vouching, preferred, &passed_over, &leases.over) {
         Ok(best) => {
+            let best = checked_wal::prefer_intact(cluster, observed, &vouching, best, &passed_over);
             let among = |some: &Promises| rank(cluster, some, preferred, &passed_over, &leases.over).ok();
-            let best = never_leads::replace(cluster, observed, &promises, best, (preferred, &passed_over), &among);
-            home_regions::among_equals(cluster, observed, &promises, best, preferred, &passed_over)
+            let best = never_leads::replace(cluster, observed, &vouching, best, (preferred, &passed_over), &among);
+            equal_candidates::choose(cluster, observed, &vouching, best, preferred, &passed_over)
         }
         Err(missing) => {
             memory.electable = None;
-            let promised = promises.keys().copied().collect();
             if let Some(until) = leases.until
-                && lease::could_elect(cluster, &promised).is_ok()
+                && lease::could_elect(cluster, &vouches).is_ok()
             {
                 return Plan::wait(lease::waiting(cluster, until, observed.now)).until(until);
             }
@@ -92,7 +99,8 @@ pub(crate) fn plan(
             if let Some(finding) = only_seeds(cluster, &promises) {
                 return Plan::wait(finding);
             }
-            if lease::could_elect(cluster, &could_promise(cluster, observed, policy)).is_ok() {
+            let reachable = checked_wal::vouching(cluster, observed, &could_promise(cluster, observed, policy));
+            if lease::could_elect(cluster, &reachable).is_ok() {
                 return Plan::wait(arriving(cluster));
             }
             return hold(cluster, observed, policy, missing);
@@ -110,15 +118,23 @@ pub(crate) fn plan(
         return plan;
     }
     let is_barred = cluster.is_barred(chosen.incarnation.member);
-    if is_barred || (health::is_corrupted(cluster, observed, chosen.incarnation.member) && cluster.members.len() > 1) {
+    let gap = checked_wal::damage(cluster, observed, chosen.incarnation.member)
+        .or_else(|| checked_wal::lacks(cluster, observed, chosen.position));
+    if is_barred
+        || gap.is_some()
+        || (health::is_corrupted(cluster, observed, chosen.incarnation.member) && cluster.members.len() > 1)
+    {
         memory.electable = None;
         if let Some(plan) = fetch_wal::order(cluster, observed, &promises, chosen) {
             return plan;
         }
-        let hold = Plan::wait(match is_barred {
-            true => never_leads::finding(cluster, observed, policy, &promises, chosen.incarnation.member)
+        let is_arriving = could_promise(cluster, observed, policy).iter().any(|one| !promises.contains_key(one));
+        let hold = Plan::wait(match gap {
+            Some(_) if is_arriving => arriving(cluster),
+            Some(range) => checked_wal::no_intact_copy(cluster, chosen.incarnation.member, range),
+            None if is_barred => never_leads::finding(cluster, observed, policy, &promises, chosen.incarnation.member)
                 .unwrap_or_else(|| arriving(cluster)),
-            false => health::only_corrupted(cluster, chosen.incarnation.member),
+            None => health::only_corrupted(cluster, chosen.incarnation.member),
         });
         return match fetch_wal::retry_at(cluster, policy, memory, observed.now) {
             Some((at, _)) if observed.now >= at => begin(cluster, observed, policy, reason, preferred),
@@ -155,6 +171,11 @@ pub(crate) fn plan(
         };
         return Plan::wait(Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)).until(until);
     }
+    if let Some((until, finding)) =
+        checked_wal::awaits_second_copy(cluster, observed, policy, (&promises, chosen), (reason, since))
+    {
+        return Plan::wait(finding).until(until);
+    }
     if let Some(until) = lease::awaits_old_leader(cluster, observed, policy, &promises, since) {
         let text = "enough members have promised; the old leader, which acknowledged alone, may be back in a moment";
         return Plan::wait(Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)).until(until);
@@ -171,7 +192,8 @@ pub(crate) fn plan(
         let why = switchover::why_missed(cluster, observed, policy, &promises, asked.to, chosen);
         memory.target_missed = Some((asked.epoch, why));
     }
-    let rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
+    let mut rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
+    rebuild.extend(forked_early);
     let loss = lease::possible_loss(cluster, memory, &promises, chosen);
     let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
     let mut change = choice(cluster, &promises, chosen, &rebuild, &neighbours, loss);

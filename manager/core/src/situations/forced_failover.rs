@@ -4,7 +4,7 @@
 use super::soft_delete;
 use crate::assessments::lease::Leases;
 use crate::assessments::promises::{Promises, missing_finding, reachable_with_data};
-use crate::assessments::{health, lease, recovered_record, zone_survival};
+use crate::assessments::{checked_wal, health, lease, recovered_record, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -45,7 +45,12 @@ pub(super) fn wal_end(report: &MemberReport) -> Option<Position> {
         PostgresSeen::Down { clean } => clean.map(|stop| Position { timeline: stop.timeline, lsn: stop.checkpoint }),
         PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => None,
     };
-    seen.max(report.answer.map(|answer| answer.position))
+    readable_end(report).or(seen.max(report.answer.map(|answer| answer.position)))
+}
+
+/// Where the replay of a member with damaged WAL has ended.
+fn readable_end(report: &MemberReport) -> Option<Position> {
+    Some(Position { lsn: report.damaged_wal()?.from, ..report.as_standby()?.position? })
 }
 
 pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, to: MemberId) -> ForcedCheck {
@@ -63,7 +68,9 @@ pub fn check_forced(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
         .collect();
     // The cluster's WAL is known to reach the position at which the last leader was elected, even if no member has reported since.
     let recorded = cluster.configs.last().map(|config| config.start).filter(|start| start.timeline > Timeline(0));
-    let known_end = members.iter().filter_map(|seen| seen.reaches).max().max(recorded);
+    let damaged =
+        cluster.members.keys().filter_map(|member| Some(checked_wal::damage(cluster, observed, *member)?.upto));
+    let known_end = members.iter().filter_map(|seen| seen.reaches).chain(damaged).max().max(recorded);
     let best = members.iter().find(|seen| seen.member == to).and_then(|seen| seen.reaches);
     let bytes = match (known_end, best) {
         // The loss can be measured only with a report of the old leader. Without one, the end of its WAL is unknown.
@@ -182,7 +189,20 @@ fn finds_uncorrupted_leader(
         members.iter().copied().filter(|incarnation| !is_corrupted(incarnation)).collect();
     let furthest = members.iter().filter_map(&reaches).max();
     let as_far = || sound.iter().any(|incarnation| reaches(incarnation) == furthest);
-    enough(members) && (cluster.members.len() == 1 || sound.len() == members.len() || enough(&sound) || as_far())
+    let vouching = checked_wal::vouching(cluster, observed, members);
+    // An ordinary election waits rather than choose a member that lacks WAL.
+    let is_intact = |one: &&Incarnation| checked_wal::damage(cluster, observed, one.member).is_none();
+    let intact: BTreeSet<Incarnation> = vouching.iter().filter(is_intact).copied().collect();
+    let claimed = members.iter().filter_map(|one| Some(checked_wal::damage(cluster, observed, one.member)?.upto)).max();
+    let best = intact.iter().filter_map(&reaches).max();
+    let has_all_wal = lease::could_elect(cluster, &vouching).is_ok()
+        && (best >= claimed || lease::could_elect(cluster, &intact).is_ok())
+        && best.is_none_or(|best| {
+            intact.iter().any(|one| reaches(one).is_none()) || checked_wal::lacks(cluster, observed, best).is_none()
+        });
+    has_all_wal
+        && enough(members)
+        && (cluster.members.len() == 1 || sound.len() == members.len() || enough(&sound) || as_far())
 }
 
 /// Plans a forced epoch that has too few promises for an ordinary choice. The best candidate is chosen when all reachable members have
@@ -211,6 +231,16 @@ pub(crate) fn plan(
     }
     let free = memory.electable.map_or(began, |at| began.max(at + refused));
     let until = free + policy.preferred_patience;
+    // The new timeline can begin only where replay ends.
+    let mut readable = promises.clone();
+    for answer in readable.values_mut() {
+        let report = observed.last(cluster, answer.incarnation.member);
+        answer.position = report
+            .and_then(readable_end)
+            .or(report.and_then(|it| Some(it.answer?.position)))
+            .unwrap_or(answer.position);
+    }
+    let promises = &readable;
     let key = |answer: &&PromiseAnswer| {
         let named = Some(answer.incarnation.member) == preferred;
         let sound = named || !health::is_corrupted(cluster, observed, answer.incarnation.member);

@@ -38,6 +38,7 @@ pub mod roles_and_databases;
 pub mod rollback;
 pub mod scheduled_switchover;
 pub mod settings;
+mod sick_leader;
 pub mod sleep;
 pub mod soft_delete;
 pub mod steady_state;

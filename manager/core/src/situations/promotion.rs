@@ -2,10 +2,11 @@
 
 use super::new_epoch::leave_set;
 use super::{change_leader, isolated_leader, new_epoch, sync_set};
+use crate::assessments::leader_isolation::is_replaying;
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::needed_leader::{Need, is_starting, need_of, was_stopped_by_lease};
 use crate::assessments::rebuild::why_rebuild;
-use crate::assessments::{evacuation, far_standbys, health, lease, streaming, zone_survival};
+use crate::assessments::{checked_wal, evacuation, far_standbys, health, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -15,7 +16,7 @@ use pgstead_types::record::{
 };
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::spec::Durability;
-use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Step, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Position, Step, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -64,7 +65,9 @@ pub(crate) fn await_promotion(
     // The time in which a needed leader is out of reach, or starts again after its lease, does not count against its promotion.
     let starts = is_starting(cluster, observed, policy, leader) && observed.now < began + policy.recovery_patience;
     let is_awaited = need != Need::Spare && (fresh.is_none() || starts);
-    let deadline = memory.starts.note(is_awaited, observed.now).max(began) + policy.promotion_deadline;
+    let standby = fresh.and_then(|report| report.as_standby());
+    let progressed = standby.map_or(began, |standby| memory.note_replay(cluster.epoch, standby.replayed, observed.now));
+    let deadline = memory.starts.note(is_awaited, observed.now).max(began).max(progressed) + policy.promotion_deadline;
     let spent = fresh
         .and_then(|report| report.as_standby()?.position)
         .is_some_and(|position| position.timeline >= config.timeline);
@@ -94,6 +97,8 @@ pub(crate) fn await_promotion(
             });
             if spent {
                 Some("it was promoted but has since stopped")
+            } else if standby.is_some_and(|standby| standby.replay_reaches(config.start) == Some(false)) {
+                Some("its WAL is damaged")
             } else if failed {
                 Some("its promotion failed repeatedly")
             } else if observed.now >= deadline && !first {
@@ -105,6 +110,9 @@ pub(crate) fn await_promotion(
     };
     match why {
         None if first => Plan::wait(waiting(cluster, leader, "it is being made")),
+        None if standby.is_some_and(is_replaying) => {
+            Plan::wait(waiting(cluster, leader, "it replays its WAL before its promotion")).until(deadline)
+        }
         None => Plan::wait(waiting(cluster, leader, "it is being promoted")).until(deadline),
         Some(why) => {
             let finding = waiting(cluster, leader, why);
@@ -185,6 +193,15 @@ pub(crate) fn await_confirmation(
         }
     };
     let (Some(config), Some(promotion)) = (cluster.config(), cluster.promotion()) else { return Plan::default() };
+    // No client has been admitted yet, so a member that has returned with more acknowledged WAL can still lead instead.
+    let own = Position { timeline: config.timeline, lsn: primary.flushed };
+    if checked_wal::lacks(cluster, observed, own).is_some() {
+        return new_epoch::begin(cluster, observed, policy, EpochReason::PromotionFailed, None).with(waiting(
+            cluster,
+            leader,
+            "it lacks acknowledged WAL that another member had",
+        ));
+    }
     // If the spec has become asynchronous, the controller stops waiting for standbys to confirm this epoch. It opens an asynchronous epoch,
     // which needs no standby for its confirmation.
     if cluster.spec.is_asynchronous()
@@ -261,17 +278,27 @@ fn awaiting_confirmation(
     flushed: usize,
     leader: MemberId,
 ) -> Plan {
+    let replays = |member: &&MemberRecord| {
+        config.sync_set.members.contains(&member.current()) && must_replay_first(cluster, observed, policy, member.id)
+    };
+    let why = match cluster.members.values().find(replays) {
+        Some(member) => format!("; {} can stream only when it has replayed its own WAL", member.name),
+        None => zone_survival::advice_if_set_is_lost(cluster, observed, policy).to_string(),
+    };
     let text = format!(
-        "epoch {} has {flushed} of {} acknowledgements that it needs before clients are let in{}",
-        cluster.epoch,
-        config.sync_set.needed,
-        zone_survival::advice_if_set_is_lost(cluster, observed, policy)
+        "epoch {} has {flushed} of {} acknowledgements that it needs before clients are let in{why}",
+        cluster.epoch, config.sync_set.needed,
     );
     Plan::wait(Finding::info(FindingCode::AwaitingConfirmation, text).on_cluster(cluster.id).on_member(leader))
 }
 
-/// Opens another epoch for the same leader if its sync set cannot confirm, because members are unreachable or need a rebuild.
-/// Clients are held meanwhile, so the usual delay between rebuilds does not apply.
+fn must_replay_first(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
+    let standby = observed.fresh(cluster, member, policy).and_then(|report| report.as_standby());
+    standby.is_some_and(|standby| standby.receiver.is_none() && is_replaying(standby))
+}
+
+/// Opens another epoch for the same leader if its sync set cannot confirm, because members are unreachable, far behind in replay or
+/// need a rebuild. Clients are held meanwhile, so the usual delay between rebuilds does not apply.
 fn replace_sync_set(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -287,8 +314,8 @@ fn replace_sync_set(
         match why_rebuild(cluster, observed, policy, member) {
             Some(why) => broken.push((member, why)),
             None => {
-                away +=
-                    usize::from(observed.fresh(cluster, member.id, policy).is_none() || cluster.is_stopped(member.id))
+                let is_absent = observed.fresh(cluster, member.id, policy).is_none() || cluster.is_stopped(member.id);
+                away += usize::from(is_absent || must_replay_first(cluster, observed, policy, member.id));
             }
         }
     }
@@ -315,6 +342,7 @@ fn replace_sync_set(
     let is_reachable = |member: &MemberRecord| {
         observed.fresh(cluster, member.id, policy).is_some_and(|report| {
             report.incarnation() == Some(member.current())
+                && !must_replay_first(cluster, observed, policy, member.id)
                 && report.as_standby().and_then(|standby| standby.position).and_then(|at| cluster.may_follow(at))
                     == Some(true)
         })

@@ -6,14 +6,14 @@ use super::extras::Standbys;
 use super::new_epoch::leave_set;
 use super::{
     cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, pre_stop, remove_members,
-    restart, roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
+    restart, roles_and_databases, scheduled_switchover, settings, sick_leader, switchover, sync_set,
 };
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::pause;
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{acknowledging, streams};
 use crate::assessments::{
-    health, healthy_since, home_regions, lease, missing_software, slots, streaming, zone_survival,
+    health, healthy_since, home_regions, lease, missing_software, service, slots, streaming, zone_survival,
 };
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -43,6 +43,11 @@ pub(crate) fn plan(
         memory.set.interrupted();
         return switchover::plan(cluster, observed, policy, memory, switchover, leader, None);
     }
+    if let Some(plan) =
+        cluster.switchover.as_ref().and_then(|it| sick_leader::hurry_switchover(cluster, observed, policy, it))
+    {
+        return plan;
+    }
     if let Some(change) = by_hand::before_all_else(cluster, observed, policy, memory) {
         return Plan::change(change);
     }
@@ -60,7 +65,10 @@ pub(crate) fn plan(
             return change_leader::after_loss(cluster, observed, policy, memory, leader, reason, finding);
         }
     };
-    let plan = under_running_leader(cluster, observed, policy, memory, primary, leader);
+    let mut plan = sick_leader::replace_refusing(cluster, observed, policy, memory, (leader, primary))
+        .or_else(|| under_running_leader(cluster, observed, policy, memory, primary, leader))
+        .or_else(|| sick_leader::leave_slow_disk(cluster, observed, policy, memory, leader));
+    plan.findings.extend(service::findings(cluster, observed, policy, leader));
     let plan = pre_stop::before_standby_stops(cluster, observed, policy, memory, plan);
     move_sessions::vacate_first(cluster, observed, policy, memory, primary, plan)
 }

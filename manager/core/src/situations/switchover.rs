@@ -10,6 +10,7 @@ use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, StandbyStep, Switchover};
+use pgstead_types::report::service::SLOW_FLUSH;
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen, PromiseAnswer};
 use pgstead_types::{Bytes, Finding, FindingCode, MemberId, Position};
 
@@ -80,8 +81,13 @@ pub(crate) fn plan(
             }
         }),
     };
-    let checkpointed =
-        observed.last(cluster, leader).is_some_and(|report| report.checkpointed == Some(switchover.operation));
+    // The checkpoint only shortens the stop. A switchover that is in a hurry, or leaves a slow disk, does not wait long for it.
+    let report = observed.last(cluster, leader);
+    let is_hurried = cluster.sessions.as_ref().is_some_and(|it| it.without_patience == Some(switchover.operation))
+        || report.is_some_and(|report| report.service.flushes_slower_than(SLOW_FLUSH));
+    let gives_up = is_hurried.then_some(began + policy.drain_deadline);
+    let checkpointed = report.is_some_and(|report| report.checkpointed == Some(switchover.operation))
+        || gives_up.is_some_and(|at| observed.now >= at || memory.sessions.waits_since(switchover).is_some());
     let is_parking = cluster.sessions.as_ref().is_some_and(|sessions| sessions.parking);
     match blocked {
         None if checkpointed => {
@@ -98,7 +104,8 @@ pub(crate) fn plan(
         blocked => {
             let why = blocked.unwrap_or_else(|| "the leader writes a checkpoint".to_string());
             let text = format!("switchover to {} waits: {why}", target.name);
-            Plan::wait(Finding::info(FindingCode::SwitchoverWaits, text).on_cluster(cluster.id)).until(deadline)
+            let plan = Plan::wait(Finding::info(FindingCode::SwitchoverWaits, text).on_cluster(cluster.id));
+            plan.until(gives_up.filter(|at| observed.now < *at).unwrap_or(deadline))
         }
     }
 }

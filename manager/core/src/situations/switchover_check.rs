@@ -5,11 +5,12 @@ use crate::assessments::pause::resume_hint;
 use crate::assessments::planned_stop::{AfterSwitchover, after_switchover};
 use crate::assessments::promises::could_promise;
 use crate::assessments::streaming::streams;
-use crate::assessments::{home_regions, lease, missing_software, slots, streaming};
+use crate::assessments::{checked_wal, home_regions, lease, missing_software, service, slots, streaming};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Request, Standing};
 use pgstead_types::report::PrimarySeen;
+use pgstead_types::report::service::SLOW_FLUSH;
 use pgstead_types::{Bytes, Finding, FindingCode, Incarnation, MemberId, Severity, Trouble};
 use std::collections::BTreeSet;
 
@@ -25,6 +26,11 @@ pub struct SwitchoverCheck {
 }
 
 impl SwitchoverCheck {
+    /// Whether the leader is left without its help. It need not be asked for its sessions then.
+    pub fn leaves_sick_leader(&self) -> bool {
+        self.findings.iter().any(|finding| finding.code == FindingCode::LeaderUnwell)
+    }
+
     /// Whether the switchover can begin now. `overrule` says whether warnings are ignored.
     pub fn is_clear(&self, overrule: Overrule) -> bool {
         self.blockers(overrule).next().is_none()
@@ -102,21 +108,39 @@ fn cascaded_lag(
     Some(primary.flushed.bytes_since(position.lsn))
 }
 
+fn why_sick(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<&'static str> {
+    service::why_sick(cluster, observed, policy, cluster.leadership.leader().filter(|_| cluster.is_confirmed())?)
+}
+
+/// How far a standby is behind the standby with the most WAL. `None` unless it is on the leader's timeline.
+fn behind_others(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> Option<Bytes> {
+    let timeline = cluster.config()?.timeline;
+    let end = |member: MemberId| {
+        let position = observed.fresh(cluster, member, policy)?.as_standby()?.position?;
+        (position.timeline == timeline).then_some(position.lsn)
+    };
+    Some(cluster.members.keys().copied().filter_map(end).max()?.bytes_since(end(member)?))
+}
+
 /// The standby that could take over soonest in a switchover. Among those that are close enough, the best home region comes first.
 pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<MemberId> {
-    let primary = leading(cluster, observed, policy)?;
     let leader = cluster.leadership.leader();
+    // The senders of a sick leader may be unknown, or may have ended. The standbys' own positions count then.
+    let is_sick = why_sick(cluster, observed, policy).is_some();
+    let primary = leading(cluster, observed, policy).filter(|_| !is_sick);
+    let lag = |member: &MemberRecord| match primary {
+        Some(primary) => lag(primary, member).filter(|_| streams(primary, member)),
+        None if is_sick => behind_others(cluster, observed, policy, member.id),
+        None => None,
+    };
     let standbys = cluster.full_members().filter(|member| {
-        Some(member.id) != leader
-            && member.standing != Standing::Leaving
-            && !cluster.withdraws(member.id)
-            && streams(primary, member)
+        Some(member.id) != leader && member.standing != Standing::Leaving && !cluster.withdraws(member.id)
     });
     let standbys = standbys.filter(|member| !cluster.never_leads(member.id));
     let unfit = missing_software::passed_over(cluster, observed);
     let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
     let ranked = standbys.filter_map(|member| {
-        let lag = lag(primary, member)?;
+        let lag = lag(member)?;
         let home = (lag > LAG_MAX, home_regions::preference(cluster, observed, member));
         Some((unfit.contains(&member.id), replay_lags(member.id), home, lag, member.id))
     });
@@ -161,8 +185,12 @@ pub fn check_switchover(
             ),
         ),
     }
+    let sickness = why_sick(cluster, observed, policy);
     let primary = leading(cluster, observed, policy);
-    if let (Some(leader), None) = (check.from, primary) {
+    // Without the leader's help, only the standbys' promises can show that they have all its commits.
+    let is_left = sickness.is_some()
+        && check.from.is_some_and(|leader| service::can_do_without(cluster, observed, policy, leader));
+    if let (Some(leader), None, false) = (check.from, primary, is_left) {
         let name = name(cluster, leader);
         block(
             FindingCode::LeaderNotSeen,
@@ -216,7 +244,12 @@ pub fn check_switchover(
     if member.standing == Standing::Leaving {
         block(FindingCode::TargetLeaves, format!("{} is leaving the cluster; choose another one", member.name));
     }
-    target(cluster, observed, policy, member, primary, &mut check);
+    if let (Some(why), Some(leader)) = (sickness, check.from) {
+        let text =
+            format!("{} is left without a checkpoint, because {why}; its sessions may end", name(cluster, leader));
+        check.findings.push(Finding::info(FindingCode::LeaderUnwell, text).on_cluster(cluster.id));
+    }
+    target(cluster, observed, policy, member, primary.filter(|_| !is_left), &mut check);
     promises(cluster, observed, policy, member, &mut check);
     check
 }
@@ -299,6 +332,17 @@ fn target(
             member.name
         );
         check.findings.push(about(Finding::warning(FindingCode::TargetLacksSoftware, text)));
+    }
+    if let Some(range) = checked_wal::damage(cluster, observed, member.id) {
+        let text = format!("{} cannot replay its WAL {range}", member.name);
+        check.findings.push(about(Finding::error(FindingCode::WalDamaged, text)));
+    }
+    // A symptom that the leader has too makes the target no worse.
+    if let Some(of_leader) = check.from.and_then(|leader| service::of(cluster, observed, policy, leader)) {
+        let slow = service::slow_finding(cluster, member, &report.service)
+            .filter(|_| !of_leader.flushes_slower_than(SLOW_FLUSH));
+        let refuses = service::standby_finding(cluster, member, &report.service).filter(|_| of_leader.logins_work());
+        check.findings.extend(slow.into_iter().chain(refuses));
     }
     if let Some(working) = &report.working {
         let text = format!("{} is busy: {}", member.name, working.step);

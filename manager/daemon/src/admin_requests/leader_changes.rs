@@ -37,7 +37,9 @@ impl NodeBackend {
 
     /// Adds findings about the leader's sessions and logical slots to a switchover check.
     async fn with_sessions(&self, cluster: &ClusterRecord, mut check: SwitchoverCheck) -> SwitchoverCheck {
-        if let Some(leader) = check.from.and_then(|leader| cluster.members.get(&leader)) {
+        if let Some(leader) =
+            check.from.and_then(|leader| cluster.members.get(&leader)).filter(|_| !check.leaves_sick_leader())
+        {
             let seen = self.sessions_on(leader).await;
             if let (Ok(seen), Ok(observed)) = (&seen, self.observed_now()) {
                 check.findings.extend(slots_just_made(cluster, &observed, &self.policy, &seen.logical_slots));

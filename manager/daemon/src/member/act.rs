@@ -37,6 +37,7 @@ impl MemberTask {
             context: &self.context,
             instance: &self.instance,
             notes: &mut self.notes,
+            wal: self.marks.watch,
             reports: &self.reports,
             cluster,
             member: self.member,

@@ -1,9 +1,7 @@
 //! The second half of a member's loop: the checks and upkeep that the agent's decision does not read. Nothing here is `async`, so the loop
 //! cannot wait for it. A turn only takes the results of finished runs, and starts the runs that are due.
 
-use super::checks::{
-    collations::CollationWatch, logins::LoginWatch, settings::SettingsWatch, stalled_replay::ReplayWatch,
-};
+use super::checks::{collations::CollationWatch, settings::SettingsWatch, stalled_replay::ReplayWatch};
 use super::checks::{huge_pages::HugePageWatch, limits::LimitWatch};
 use super::periodic::Turn;
 use super::upkeep::own_archive::ArchiveWatch;
@@ -20,7 +18,6 @@ pub struct Background {
     followers: FollowerWatch,
     settings: SettingsWatch,
     collations: CollationWatch,
-    logins: LoginWatch,
     replay: ReplayWatch,
     limits: LimitWatch,
     huge_pages: HugePageWatch,
@@ -47,7 +44,7 @@ impl Background {
         let (slots, needs_restart) = (self.slots.look(turn, free, notes), self.replay.needs_restart(turn));
         self.collations.look(turn);
         let mut findings = self.followers.look(turn);
-        findings.extend(self.logins.look(turn).into_iter().chain(self.replay.finding(turn)));
+        findings.extend(self.replay.finding(turn));
         findings.extend(self.archive.look(turn));
         let limits = self.limits.look(turn);
         findings.extend(self.limits.findings().map(|finding| finding.on_cluster(cluster.id)));

@@ -65,6 +65,9 @@ impl Observer {
             wal_volume_size: None,
             data,
             lacks_checksums: false,
+            service: Default::default(),
+            marks: None,
+            lost: None,
             promised: noted.promised,
             // A promise's WAL position is valid only for the promised epoch, in which the standby has received no further WAL.
             answer: noted.answer.filter(|answer| answer.epoch == noted.promised),

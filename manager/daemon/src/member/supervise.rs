@@ -2,7 +2,9 @@
 
 use super::background::Background;
 use super::context::{NodeContext, VOLUME_OPEN_TIMEOUT};
+use super::marks_file::MarksFile;
 use super::observe::Observer;
+use super::service_probe::ServiceProbe;
 use super::steps::address_change;
 use super::upkeep::certificates::Certificates;
 use super::upkeep::volume_growth::{Grower, Growth};
@@ -68,6 +70,14 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
                         status: task.memory.clone(),
                     };
                     tasks::spawn(memory.run(stop.clone()));
+                    let probe = ServiceProbe {
+                        cluster: cluster.id,
+                        member: member.id,
+                        context: context.clone(),
+                        instance: task.instance.clone(),
+                        reports: reports.clone(),
+                    };
+                    tasks::spawn(probe.run(stop.clone()));
                     tasks.insert(member.id, tasks::spawn(task.run(stop.clone())));
                 }
                 Err(error) => {
@@ -133,6 +143,7 @@ async fn task(
         reload_after: None,
         refused_sessions: None,
         watch: Default::default(),
+        marks: MarksFile::open(&context.layout.members(), member.id),
         background: Background::new(&notes),
         removal: Default::default(),
         last_step: None,

@@ -4,6 +4,7 @@
 use super::background::Background;
 use super::checks::{client_rules, false_wal_sender, health_watch, oversized_report, process_exit, refused_symlinks};
 use super::context::NodeContext;
+use super::marks_file::MarksFile;
 use super::observe::Observer;
 use super::periodic::{Periodic, Turn};
 use super::steps::leader_change_pace::{LOGINS_TIME, LeaderChangePace};
@@ -17,6 +18,7 @@ use crate::io_limits::{Limiter, MemoryStatus};
 use crate::lease::{self, PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
+use pgstead_agent::wal_watch::needs_replay;
 use pgstead_agent::{Action, Next, decide_while_serving};
 use pgstead_replication::{AnyInstance, GuardEvent};
 use pgstead_types::lease::RefusalAnswer;
@@ -42,6 +44,9 @@ const ASLEEP_PROBE: Duration = Duration::from_secs(5);
 const PROMOTED_PROBE: Duration = Duration::from_millis(4);
 const GUEST_PAUSE_MAX: Duration = Duration::from_secs(2);
 const REMOVAL_RETRY: Duration = Duration::from_secs(1);
+/// How long a turn may take before its member counts as unresponsive. It exceeds the time limits of a probe.
+const TURN_TIME_MAX: Duration = Duration::from_secs(10);
+const GUEST_TURN_TIME_MAX: Duration = Duration::from_secs(120);
 
 pub struct MemberTask {
     pub(super) cluster: ClusterId,
@@ -56,6 +61,7 @@ pub struct MemberTask {
     /// Why the volume cannot be opened now. While this is set, its existence and contents are unknown.
     pub(super) volume_error: Option<String>,
     pub(super) notes: Notes,
+    pub(super) marks: MarksFile,
     pub(super) observer: Observer,
     pub(super) reports: Reports,
     pub(super) backoff: RetryBackoff,
@@ -96,6 +102,7 @@ impl MemberTask {
                 self.context.instances.remove(self.member);
                 return;
             };
+            self.reports.expire_at(self.member, Tick::now() + turn_time_max(cluster));
             self.pace.note_epoch(cluster, Tick::now());
             if let Err(error) = self.refresh(&now, cluster).await {
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot bring the configuration up to date");
@@ -209,7 +216,12 @@ impl MemberTask {
         }
         let is_calm_primary = is_idle && seen.as_primary().is_some() && replication_slots::may_maintain(cluster, &seen);
         let wait = self.wait_time(cluster, &seen);
+        let is_held_up = needs_replay(cluster, &seen);
         self.reports.put(seen);
+        self.reports.expire_at(self.member, Tick::now() + wait + turn_time_max(cluster));
+        if is_held_up {
+            self.end_replay_blockers(cluster).await;
+        }
         if needs_restart {
             self.stop_to_resume_replay(cluster).await;
         } else if is_calm_primary {
@@ -255,7 +267,10 @@ impl MemberTask {
         // Under a head, the controller compares the members' WAL instead. A member may rightly be ahead of its upstream there.
         let under_leader = cluster.members.get(&self.member).filter(|_| cluster.head().is_none());
         let source = |of| instance_config::upstream(&self.context, cluster, under_leader?, of).ok();
-        seen.troubles = self.watch.look(&self.instance, &seen, &mut self.notes, source).await;
+        seen.troubles = self.watch.look(&self.instance, cluster, &seen, &mut self.notes, source).await;
+        self.marks.look(cluster, &mut seen);
+        seen.lost = self.notes.get().lost.filter(|lost| seen.kept.contains(&lost.incarnation));
+        seen.service = self.reports.service(self.member);
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));
         if let Err(error) = self.certificates.settle(&self.context, &self.instance, cluster, &seen, wake).await {
@@ -321,10 +336,19 @@ impl MemberTask {
                 .extend(found.map(|it| it.on_cluster(self.cluster).on_member(self.member).on_node(member.node)));
         }
         if let Some(member) = cluster.held(self.member) {
-            let own = self.leaves(cluster) && seen.incarnation().is_some_and(|it| cluster.is_abandoned(it));
+            let own = self.leaves(cluster) && cluster.must_keep_data(seen);
             let kept = keep_abandoned_data::finding(&self.instance.config(), &seen.kept, &member.name, own);
             let found = kept.into_iter().chain(false_wal_sender::finding(&self.notes, cluster, &member.name));
             seen.findings.extend(found.map(|it| it.on_cluster(self.cluster).on_member(self.member)));
+        }
+    }
+
+    async fn end_replay_blockers(&self, cluster: &ClusterRecord) {
+        let (cluster, member) = (&cluster.spec.name, self.member);
+        match self.instance.end_replay_blockers().await {
+            Ok(0) => {}
+            Ok(count) => tracing::warn!(%cluster, %member, count, "terminated sessions that blocked a needed replay"),
+            Err(error) => tracing::debug!(error = %chain(&error), "cannot look for sessions that block replay"),
         }
     }
 
@@ -408,7 +432,7 @@ impl MemberTask {
     fn forget_member(&self) -> std::io::Result<()> {
         match pgstead_nofollow::remove_dir_all(&self.instance.config().run_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            _ => self.certificates.remove().and_then(|()| self.notes.remove()),
+            _ => self.certificates.remove().and_then(|()| self.marks.remove()).and_then(|()| self.notes.remove()),
         }
     }
 
@@ -442,6 +466,10 @@ impl MemberTask {
         let region = |member| Some(&record.nodes.get(&cluster.held(member)?.node)?.region);
         (region(self.member)? != region(source)?).then_some(silent)
     }
+}
+
+fn turn_time_max(cluster: &ClusterRecord) -> Duration {
+    if cluster.spec.is_in_vm() { GUEST_TURN_TIME_MAX } else { TURN_TIME_MAX }
 }
 
 fn changes_leader(cluster: &ClusterRecord) -> bool {

@@ -76,6 +76,9 @@ pub struct Noted {
     /// The limit in bytes per second with which the last copy began. It also applies when that copy resumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_rate_max: Option<Bytes>,
+    /// The acknowledged WAL that the cluster lacks, and for which the member's old data was last kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<pgstead_types::report::wal_marks::LostWal>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

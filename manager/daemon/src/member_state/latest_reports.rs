@@ -1,16 +1,33 @@
 //! The latest report of each member on this node.
 
+use pgstead_types::report::service::ServiceSeen;
 use pgstead_types::report::{MemberReport, PostgresSeen};
-use pgstead_types::{MemberId, Tick};
+use pgstead_types::{Finding, MemberId, Tick, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
+
+/// The results of a member's service probe. They are added to its report whenever that is read.
+#[derive(Clone, PartialEq, Default)]
+pub struct Service {
+    pub seen: ServiceSeen,
+    pub trouble: Option<Trouble>,
+    pub finding: Option<Finding>,
+}
+
+#[derive(Default)]
+struct Beside {
+    service: Service,
+    /// When the report counts as none, unless the member's loop has renewed it. `None` during a step, which has its own time limits.
+    expires: Option<Tick>,
+}
 
 /// The latest report of each member. Clones share the reports.
 #[derive(Clone, Default)]
 pub struct Reports {
     members: Arc<Mutex<BTreeMap<MemberId, MemberReport>>>,
     pub changed: Arc<Notify>,
+    beside: Arc<Mutex<BTreeMap<MemberId, Beside>>>,
     /// The members whose WAL positions alone have changed since `moved` last returned, and the signal for that.
     moved: Arc<(Mutex<BTreeSet<MemberId>>, Notify)>,
     /// When each report was put. A long step puts none until it ends.
@@ -22,6 +39,7 @@ pub struct Reports {
 impl Reports {
     /// Replaces a member's report. If the report has changed, wakes the task that sends reports to the controller.
     pub fn put(&self, report: MemberReport) {
+        self.beside().entry(report.member).or_default().expires = None;
         self.put_at.lock().expect("nothing panics while it holds the times").insert(report.member, Tick::now());
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
         let (member, mut new) = (report.member, without_clocks(&report));
@@ -53,7 +71,52 @@ impl Reports {
         }
     }
     pub fn get(&self, member: MemberId) -> Option<MemberReport> {
-        self.members.lock().expect("nothing panics while it holds the reports").get(&member).cloned()
+        self.members
+            .lock()
+            .expect("nothing panics while it holds the reports")
+            .get(&member)
+            .cloned()
+            .map(|report| self.complete(report))
+    }
+
+    fn beside(&self) -> MutexGuard<'_, BTreeMap<MemberId, Beside>> {
+        self.beside.lock().expect("nothing panics while it holds the services")
+    }
+
+    pub fn expire_at(&self, member: MemberId, time: Tick) {
+        self.beside().entry(member).or_default().expires = Some(time);
+    }
+
+    /// A new flush time alone goes with the next heartbeat.
+    pub fn put_service(&self, member: MemberId, service: Service) {
+        let mut beside = self.beside();
+        let Some(held) = beside.get_mut(&member) else { return };
+        held.service.seen.flush_us = service.seen.flush_us;
+        if std::mem::replace(&mut held.service, service) != held.service {
+            self.changed.notify_one();
+        }
+    }
+
+    pub fn service(&self, member: MemberId) -> ServiceSeen {
+        self.beside().get(&member).map(|held| held.service.seen.clone()).unwrap_or_default()
+    }
+
+    fn complete(&self, mut report: MemberReport) -> MemberReport {
+        let beside = self.beside();
+        let Some(Beside { service, expires }) = beside.get(&report.member) else { return report };
+        if matches!(report.postgres, PostgresSeen::Down { .. } | PostgresSeen::Starting) {
+            report.service = ServiceSeen::default();
+            return report;
+        }
+        if expires.is_some_and(|expires| Tick::now() >= expires) {
+            let why = "its node has not been able to observe it for 10 s or more; does its volume hang?".to_string();
+            report.postgres = PostgresSeen::Unresponsive { why };
+        }
+        report.service = service.seen.clone();
+        let is_unwritable = report.troubles.iter().any(|trouble| matches!(trouble, Trouble::Unwritable { .. }));
+        report.troubles.extend(service.trouble.clone().filter(|_| !is_unwritable));
+        report.findings.extend(service.finding.clone());
+        report
     }
     /// Wakes the member's task, because another task has changed the member's state.
     pub fn look_again(&self, member: MemberId) {
@@ -63,12 +126,18 @@ impl Reports {
         self.looks.lock().expect("nothing panics while it holds the looks").entry(member).or_default().clone()
     }
     pub fn remove(&self, member: MemberId) {
+        self.beside().remove(&member);
         self.put_at.lock().expect("nothing panics while it holds the times").remove(&member);
         self.members.lock().expect("nothing panics while it holds the reports").remove(&member);
         self.changed.notify_one();
     }
     pub fn all(&self) -> Vec<MemberReport> {
-        self.members.lock().expect("nothing panics while it holds the reports").values().cloned().collect()
+        self.members
+            .lock()
+            .expect("nothing panics while it holds the reports")
+            .values()
+            .map(|report| self.complete(report.clone()))
+            .collect()
     }
 }
 
@@ -87,6 +156,7 @@ fn without_clocks(report: &MemberReport) -> MemberReport {
     // that are down, so the next heartbeat is soon enough.
     report.oldest_log = None;
     report.slots = None;
+    report.service = ServiceSeen::default();
     if let Some(lease) = &mut report.lease {
         lease.remaining_ms = 0;
     }

@@ -12,7 +12,13 @@ pub fn policy(timing: &TimingConfig) -> Policy {
     }
     // For tests that would only sit these waits out. The order of the timeouts stays, and no safety rule depends on their lengths.
     let seconds = Duration::from_secs;
-    Policy { shrink_after: seconds(11), cascade_after: seconds(3), cascade_pause: seconds(5), ..policy }
+    Policy {
+        shrink_after: seconds(11),
+        cascade_after: seconds(3),
+        cascade_pause: seconds(5),
+        slow_patience: seconds(8),
+        ..policy
+    }
 }
 
 fn configured(timing: &TimingConfig) -> Policy {
@@ -25,6 +31,7 @@ fn configured(timing: &TimingConfig) -> Policy {
         // This wait can also end in a failover for a cut.
         degrade_after: default.degrade_after + longer,
         hung_patience: default.hung_patience.max(suspicion),
+        refusal_patience: default.refusal_patience.max(suspicion),
         mute_patience: suspicion.saturating_sub(default.suspicion),
         promotion_deadline: default.promotion_deadline.max(suspicion),
         // The paused host may have been the controller's. Its successor then has no report of it.

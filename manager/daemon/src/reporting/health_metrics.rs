@@ -40,8 +40,8 @@ const LIMITS: [(&str, &str, OfLimits); 7] = [
 /// members.
 pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> Vec<Family> {
     let mut limits: [Family; 7] = LIMITS.map(|(name, help, _)| (name, help, Vec::new()));
-    let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions, mut source_lag] =
-        [const { Vec::new() }; 7];
+    let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions, mut source_lag, mut flush] =
+        [const { Vec::new() }; 8];
     for cluster in clusters.filter(|_| world.observed.is_some()) {
         let view = ClusterView::new(world, cluster);
         let label = format!("cluster=\"{}\"", view.name);
@@ -68,6 +68,7 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
             let Some(seen) = &member.observed else { continue };
             let labels = format!("{label},member=\"{}\"", member.name);
             replay_lag.extend(seen.replay_lag_bytes.map(|bytes| (labels.clone(), bytes as f64)));
+            flush.extend(seen.flush_us.map(|time| (labels.clone(), time as f64 / 1e6)));
             if let (Some(running), Some(installed)) = (&seen.postgres_running, &seen.postgres_installed) {
                 versions.push((format!("{labels},running=\"{running}\",installed=\"{installed}\""), 1.0));
             }
@@ -88,6 +89,7 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
             "WAL that the leader has on disk and the standby has not replayed.",
             replay_lag,
         ),
+        ("pgstead_member_flush_seconds", "The usual time to flush one block beside the member's WAL.", flush),
         ("pgstead_member_postgres_info", "The running and the installed version of Postgres; always 1.", versions),
     ];
     all.into_iter().chain(limits).collect()

@@ -171,6 +171,8 @@ words! {
         CollationChanged = "collation_changed",
         PasswordChangedBySql = "password_changed_by_sql",
         LoginFails = "login_fails",
+        LoginsWait = "logins_wait",
+        StandbyLoginFails = "standby_login_fails",
         ClientRuleRefused = "client_rule_refused",
         ReplayDelayed = "replay_delayed",
         SettingsRefused = "settings_refused",
@@ -210,6 +212,9 @@ words! {
 
         // Storage pools, volumes and pages
         DataCorruption = "data_corruption",
+        WalDamaged = "wal_damaged",
+        CommitsLost = "commits_lost",
+        SlowDisk = "slow_disk",
         DataLost = "data_lost",
         ForeignData = "foreign_data",
         ForkWithoutData = "fork_without_data",

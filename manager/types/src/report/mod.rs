@@ -4,9 +4,11 @@
 pub mod following;
 pub mod limits;
 pub(crate) mod member_trouble;
+pub mod service;
 pub mod sessions;
 pub mod storage;
 pub mod update;
+pub mod wal_marks;
 
 use crate::backups::BackupsSeen;
 use crate::finding::Finding;
@@ -25,9 +27,11 @@ use crate::step::Step;
 use crate::trust::seen::TrustSeen;
 use member_trouble::Trouble;
 use serde::{Deserialize, Serialize};
+use service::ServiceSeen;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::StorageSeen;
+use wal_marks::{LostWal, Replay, WalMarks};
 
 /// A node's complete report. The node sends its changed parts (see [`update`]), at once or with the next heartbeat.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -109,6 +113,15 @@ pub struct MemberReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetched: Option<Epoch>,
     pub postgres: PostgresSeen,
+    #[serde(default, skip_serializing_if = "ServiceSeen::is_unknown")]
+    pub service: ServiceSeen,
+    /// The marks of the data that the member holds. They are left out while it leads or streams without damage, because they change
+    /// with every commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub marks: Option<WalMarks>,
+    /// Set as long as the member keeps data with acknowledged commits that the cluster lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<LostWal>,
     /// The value of `MemberRecord::restarts` with which the member's Postgres was last started.
     #[serde(default)]
     pub restarts: u32,
@@ -332,6 +345,13 @@ pub struct StandbySeen {
     pub replayed: Lsn,
     /// The end of the WAL on disk. `None` while Postgres is still replaying local WAL after a restart.
     pub position: Option<Position>,
+    /// `None` while a WAL receiver runs, while the state of replay is unknown, and from older daemons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay: Option<Replay>,
+    /// The position was read from disk after a start, and the node has not seen the member stream or lead. A disk that is damaged, or
+    /// was restored from a snapshot, then gives too low a position.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_recovered: bool,
     /// A later timeline of which the standby has the history file but no WAL. Until it is restarted without that file, the standby can
     /// follow only that timeline or its descendants.
     #[serde(default)]
@@ -408,7 +428,13 @@ pub struct Working {
 impl ClusterRecord {
     /// Whether the member's volume holds data that was declared lost. That may be the only copy of some acknowledged commits.
     pub fn holds_abandoned_data(&self, seen: &MemberReport) -> bool {
-        !seen.kept.is_empty() || seen.incarnation().is_some_and(|incarnation| self.is_abandoned(incarnation))
+        !seen.kept.is_empty() || self.must_keep_data(seen)
+    }
+
+    /// Whether the member's present data directory was declared lost, or has acknowledged commits that the cluster lacks.
+    pub fn must_keep_data(&self, seen: &MemberReport) -> bool {
+        seen.incarnation().is_some_and(|incarnation| self.is_abandoned(incarnation))
+            || seen.marks.is_some_and(|marks| marks.lost_in(self).is_some())
     }
 }
 

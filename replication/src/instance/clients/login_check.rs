@@ -20,7 +20,7 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, Connection, NoTls};
 
 /// The `application_name` of test logins, as shown in `pg_stat_activity` and in the server log.
-const APPLICATION_NAME: &str = "pgstead_login_check";
+pub(crate) const APPLICATION_NAME: &str = "pgstead_login_check";
 
 /// The values of `pg_settings.context` for the settings that a superuser may set in the startup packet of a login.
 const SESSION_CONTEXTS: [&str; 4] = ["user", "superuser", "backend", "superuser-backend"];

@@ -7,6 +7,7 @@ pub mod internal_roles;
 pub mod login_check;
 pub mod objects;
 pub mod open_and_hold;
+mod replay_blockers;
 pub mod scram_verifiers;
 pub mod session_memory;
 mod sessions;

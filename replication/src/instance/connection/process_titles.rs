@@ -22,7 +22,23 @@ pub fn activity(title: &str) -> Option<&str> {
 /// must not be killed: Postgres starts `pg_prewarm`'s worker only once, for example.
 pub fn is_login(title: &str) -> bool {
     // A backend keeps the postmaster's title until its client has sent the startup packet.
-    activity(title).is_none_or(|activity| LOGIN_ACTIVITIES.iter().any(|known| activity.trim_end().ends_with(known)))
+    let is_known = |activity: &str| LOGIN_ACTIVITIES.iter().any(|known| activity.ends_with(known));
+    activity(title)
+        .map(str::trim_end)
+        .is_none_or(|activity| is_known(activity) || waiting_login(title).is_some_and(is_known))
+}
+
+/// The activity of a client's backend that waits for a lock, without Postgres' suffix for that.
+fn waiting_login(title: &str) -> Option<&str> {
+    activity(title).filter(|_| is_client(title))?.trim_end().strip_suffix(" waiting")
+}
+
+/// Whether a login waits for a lock that stops logins to `database`. The authentication reads only shared catalogs.
+pub fn is_waiting_login(title: &str, database: &str) -> bool {
+    waiting_login(title).is_some_and(|activity| {
+        activity.ends_with(" authentication")
+            || (activity.ends_with(" startup") && activity.contains(&format!(" {database} ")))
+    })
 }
 
 /// Whether the title is that of a client's backend, `<role> <database> <host>(<port>) …`, or of a parallel worker.
@@ -41,6 +57,11 @@ pub fn is_replication(title: &str) -> bool {
         Some("walsender") => words.next().is_some_and(|role| [REPLICATION_ROLE, FOLLOWER_ROLE].contains(&role)),
         _ => false,
     }
+}
+
+pub fn is_streaming_receiver(title: &str) -> bool {
+    activity(title).is_some_and(|activity| activity.trim_start().starts_with("walreceiver streaming "))
+        && !is_client(title)
 }
 
 pub fn is_archiver(title: &str) -> bool {
@@ -97,6 +118,23 @@ mod tests {
             ("checkpointer ", false),
         ] {
             assert_eq!(is_replication(&format!("postgres: {incarnation}: {activity}")), expected, "{activity}");
+        }
+    }
+
+    #[test]
+    fn a_login_that_waits_for_a_lock_is_distinguished_from_a_query_and_from_replay() {
+        let incarnation = Incarnation { member: pgstead_types::MemberId::from_u128(7), number: 1 };
+        for (activity, stops_app, logs_in) in [
+            ("ann other 10.0.0.7(41022) authentication waiting  ", true, true),
+            ("ann app [local] startup waiting", true, true),
+            ("ann other [local] startup waiting", false, true),
+            ("ann app [local] authentication", false, true),
+            ("ann app [local] SELECT waiting", false, false),
+            ("startup waiting", false, false),
+            ("startup recovering 000000010000000000000003 waiting", false, false),
+        ] {
+            let title = format!("postgres: {incarnation}: {activity}");
+            assert_eq!((is_waiting_login(&title, "app"), is_login(&title)), (stops_app, logs_in), "{activity}");
         }
     }
 

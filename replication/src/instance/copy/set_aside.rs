@@ -1,7 +1,7 @@
 //! Sets a member's old data directory aside before a rebuild.
 //!
-//! Data that returned after a forced failover or the loss of its node had declared it lost is "abandoned". It may hold commits that no
-//! other member has. The last few such incarnations stay until an operator removes them or the cluster is deleted.
+//! Data that returned after a forced failover or the loss of its node had declared it lost is "abandoned". So is data with acknowledged
+//! WAL that the cluster lacks. It may hold commits that no other member has, and stays until an operator removes it or the cluster is deleted.
 
 use crate::atomic_files::remove_directory;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -10,9 +10,6 @@ use pgstead_types::Incarnation;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-
-/// How many abandoned data directories a member keeps. Each is as large as the database.
-const KEPT_MAX: usize = 2;
 
 const BETWEEN: &str = ".given-up-";
 
@@ -58,9 +55,6 @@ fn replace(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn keep(data_dir: &Path, number: u32) -> io::Result<()> {
-    for old in kept(data_dir)?.into_iter().rev().skip(KEPT_MAX - 1) {
-        remove_directory(&path_of(data_dir, old))?;
-    }
     replace(data_dir, &path_of(data_dir, number))
 }
 
@@ -84,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_incarnations_are_kept() {
+    fn every_abandoned_incarnation_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("pgdata");
         assert_eq!(kept(&data).unwrap(), [].into());
@@ -94,7 +88,7 @@ mod tests {
             keep(&data, number).unwrap();
         }
         assert!(!data.exists());
-        assert_eq!(kept(&data).unwrap(), [10, 11].into());
+        assert_eq!(kept(&data).unwrap(), [9, 10, 11].into());
         // If the directory cannot be read, listing its abandoned data must fail. An empty list would claim that there is none.
         assert!(kept(&directory.path().join("pgdata.given-up-10/number/pgdata")).is_err());
     }

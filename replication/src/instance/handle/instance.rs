@@ -39,6 +39,8 @@ pub struct Instance {
     /// The name of the last WAL sender that posed as a member. See [`Instance::take_false_sender`].
     pub(crate) false_sender: Mutex<Option<String>>,
     pub(crate) replies: Mutex<super::sender_replies::Replies>,
+    /// How far the WAL of the running Postgres was found intact. See [`Instance::scan_wal`].
+    pub(crate) scanned: Mutex<pgstead_types::Lsn>,
     /// True if the running Postgres was seen to have the gateways' role. See [`Instance::has_gateway_role`].
     pub(crate) gateway_role_seen: AtomicBool,
     /// Held while the file that tracks copies of logical slots is changed.
@@ -86,6 +88,7 @@ impl Instance {
             inherited_stop: Mutex::new(None),
             false_sender: Mutex::new(None),
             replies: Mutex::default(),
+            scanned: Mutex::default(),
             gateway_role_seen: AtomicBool::new(false),
             copies: tokio::sync::Mutex::new(()),
             paces: Mutex::default(),

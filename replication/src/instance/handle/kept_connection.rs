@@ -6,9 +6,12 @@ use crate::slowness::stretch;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio_postgres::error::SqlState;
 
 /// How long a caller waits for another's query. A shorter wait would cost logins at rest, and a longer one would show in a failover.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(20);
+/// How long a check waits for a lock on a catalog. It must give the kept connection back before another caller replaces it.
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 impl Instance {
     /// Waits briefly for the kept connection. A caller that holds it for longer is left alone with it, and all others go on with a new
@@ -48,11 +51,14 @@ impl Instance {
         // Take the cached connection out of its mutex while it is in use. A cancelled caller then closes it, instead of leaving it
         // mid-query for the next caller.
         let mut kept = self.lock_kept().await;
-        if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
-            && let Ok(answer) = sql.prepared_values(doing, text, prepared, deadline).await
-        {
-            *kept = Some(sql);
-            return Ok(answer);
+        if let Some(sql) = kept.take().filter(|sql| !sql.is_closed()) {
+            let answer = sql.prepared_values(doing, text, prepared, deadline).await;
+            // A lock on a catalog would stop the next login too, and this session is then the only one that can name its holder.
+            if answer.as_ref().err().is_none_or(|error| error.sql_state() == Some(SqlState::LOCK_NOT_AVAILABLE.code()))
+            {
+                *kept = Some(sql);
+                return answer.map_err(NoConnection::Other);
+            }
         }
         let sql = Sql::try_connect(&self.config()).await?;
         let answer = sql.prepared_values(doing, text, prepared, deadline).await.map_err(NoConnection::Other)?;
@@ -80,7 +86,7 @@ impl Instance {
         text: &str,
     ) -> Result<Vec<Option<String>>, InstanceError> {
         // A backend that waits for a lock does not notice that its client has left. Each attempt would then hold a connection slot.
-        let text = format!("SET LOCAL lock_timeout = {}; {text}", stretch(BRIEF_QUERY_TIME_MAX * 2).as_millis());
+        let text = format!("SET LOCAL lock_timeout = {}; {text}", stretch(LOCK_WAIT_MAX).as_millis());
         let asked = tokio::time::timeout(stretch(BRIEF_QUERY_TIME_MAX), self.query_kept(doing, &text)).await;
         Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX })??)
     }
@@ -93,7 +99,11 @@ impl Instance {
         limit: Duration,
     ) -> Result<Vec<Option<String>>, InstanceError> {
         // A backend that hangs does not notice that its client has left.
-        let before = format!("SET LOCAL statement_timeout = {}; ", stretch(limit * 2).as_millis());
+        let before = format!(
+            "SET LOCAL statement_timeout = {}; SET LOCAL lock_timeout = {}; ",
+            stretch(limit * 2).as_millis(),
+            stretch(LOCK_WAIT_MAX).as_millis()
+        );
         let asked = tokio::time::timeout(stretch(limit), self.on_kept(doing, &before, queries, limit * 2)).await;
         Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: limit })??)
     }

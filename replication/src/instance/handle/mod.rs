@@ -15,4 +15,5 @@ pub mod retry_pace;
 pub mod sender_replies;
 pub mod silent_streams;
 pub mod upstream_source;
+pub mod waiting_logins;
 pub mod watch_connection;

@@ -62,6 +62,10 @@ impl Instance {
 
         let before = self.applied();
         let relayed = before.may_admit();
+        let is_locked = self.is_locked_standby().await;
+        if is_locked && relayed {
+            self.stop_locked().await?;
+        }
         let dynamic = self.wanted().as_standby();
         let applied = self.write_config(dynamic, false).await?;
         let running = match self.guard_status().await? {
@@ -72,10 +76,11 @@ impl Instance {
             return self.note_seen(applied.generation);
         }
         self.signal_reload().await?;
-        let accepting = match self.wait_warm(&before, &applied).await {
+        let loaded = if is_locked { Err(NoConnection::NotYet) } else { self.wait_warm(&before, &applied).await };
+        let accepting = match loaded {
             Ok(sql) if !sql.is_in_recovery().await? => return Err(InstanceError::NotAStandby),
             Ok(sql) => Some(sql),
-            // Postgres accepts no queries before it is consistent, but the process list still shows whether a WAL receiver runs.
+            // Postgres accepts no queries before it is consistent or under a lock, but the process list still shows whether a WAL receiver runs.
             Err(NoConnection::NotYet) => None,
             Err(why @ (NoConnection::Refused | NoConnection::Other(_))) => return Err(why.into()),
         };

@@ -54,6 +54,15 @@ impl Instance {
             tracing::warn!(?error, "cannot use the fetched start of the new timeline; it is streamed instead");
         }
         let dynamic = DynamicConfig { upstream: Some(follow), ..DynamicConfig::at_start(self.wanted().access) };
+        if self.is_locked_standby().await {
+            // Only the stream can bring the end of the locking transaction. A reload that has failed costs no safety here.
+            if self.applied().upstream().is_none() {
+                self.give_up_cut_record().await?;
+            }
+            let generation = self.write_config(dynamic, false).await?.generation;
+            self.signal_reload().await?;
+            return self.note_seen(generation);
+        }
         match self.is_in_recovery().await {
             Ok(false) => Err(InstanceError::NotAStandby),
             Ok(true) => {

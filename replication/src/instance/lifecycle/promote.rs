@@ -5,6 +5,7 @@ use crate::instance::clients::terminate::{Senders, end_senders};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::{Promoted, Promotion, StoredPromotion, promotion_path, save_promotion};
 use crate::instance::handle::applied_config::{Admitted, DynamicConfig, SyncNames};
+use crate::instance::handle::waiting_logins::is_standby_start;
 use crate::instance::slots::member_slots::create_slots_sql;
 use crate::instance::wal::end_of_wal;
 use crate::instance::wal::timelines::{self, timeline_of_file};
@@ -12,11 +13,12 @@ use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::ClientAccess;
-use pgstead_types::{Epoch, Incarnation, Lsn, Tick, Timeline};
+use pgstead_types::{Epoch, Incarnation, Lsn, Position, Tick, Timeline};
+use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a promotion may take. Postgres first replays all received WAL, which can take a while.
+/// How long a promotion may take. The agent asks for it when replay has ended, unless the state of replay is unknown.
 const PROMOTE_TIME_MAX: Duration = Duration::from_secs(120);
 
 impl Instance {
@@ -33,7 +35,8 @@ impl Instance {
     ) -> Result<(), InstanceError> {
         let _changing = self.changing.lock().await;
         let config = self.config();
-        if !self.is_in_recovery().await? {
+        let is_locked = self.is_locked_standby().await;
+        if !is_locked && !self.is_in_recovery().await? {
             return Err(InstanceError::NotAStandby);
         }
         if let Some(upstream) = self.applied().upstream() {
@@ -46,24 +49,11 @@ impl Instance {
             admitted: Some(Admitted { epoch, incarnations: admitted.clone() }),
             upstream: None,
         };
-        // Create the slots before `synchronized_standby_slots` names them, because Postgres refuses names of missing slots. If no slot is
-        // free for a standby, that standby cannot stream, but the others still can.
-        let slots = create_slots_sql(&self.config(), admitted);
-        if !slots.is_empty() {
-            let made = self.query_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
-            made.or_else(InstanceError::without_slots)?;
-        }
-        let (sql, generation) = self.load_config_warm(dynamic).await?;
-        self.end_clients(&sql).await?;
-        // WAL senders survive a promotion, so terminate those of standbys that were not admitted in this epoch. `end_clients` has just
-        // terminated their logins in progress.
-        end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
-        self.note_seen(generation)?;
-        let wal = end_of_wal::observe_wal(&sql).await?;
-        self.keep(sql);
-        let position = end_of_wal::position_of(&wal, &config.pg_wal())
-            .map_err(InstanceError::file("read", &config.pg_wal()))?
-            .ok_or(InstanceError::StillReplaying)?;
+        let position = match is_locked {
+            true => self.load_for_locked_promotion(epoch, dynamic).await?,
+            false => self.load_for_promotion(epoch, dynamic, admitted).await?,
+        };
+        let position = position.ok_or(InstanceError::StillReplaying)?;
         let own = position.timeline;
         let pg_wal = config.pg_wal();
         let existing = timelines::histories(&pg_wal).map_err(InstanceError::file("read", &pg_wal))?;
@@ -90,13 +80,73 @@ impl Instance {
         .await
     }
 
+    /// Loads the leader's configuration, ends the clients and the senders that it does not admit, and returns the end of the WAL.
+    async fn load_for_promotion(
+        &self,
+        epoch: Epoch,
+        dynamic: DynamicConfig,
+        admitted: &BTreeSet<Incarnation>,
+    ) -> Result<Option<Position>, InstanceError> {
+        // Create the slots before `synchronized_standby_slots` names them, because Postgres refuses names of missing slots. If no slot is
+        // free for a standby, that standby cannot stream, but the others still can.
+        let slots = create_slots_sql(&self.config(), admitted);
+        if !slots.is_empty() {
+            let made = self.query_kept("make the slots", &slots).await.map(drop).map_err(InstanceError::from);
+            made.or_else(InstanceError::without_slots)?;
+        }
+        let (sql, generation) = self.load_config_warm(dynamic).await?;
+        self.end_clients(&sql).await?;
+        // WAL senders survive a promotion, so terminate those of standbys that were not admitted in this epoch. `end_clients` has just
+        // terminated their logins in progress.
+        end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
+        self.note_seen(generation)?;
+        let wal = end_of_wal::observe_wal(&sql).await?;
+        self.keep(sql);
+        let pg_wal = self.config().pg_wal();
+        end_of_wal::position_of(&wal, &pg_wal).map_err(InstanceError::file("read", &pg_wal))
+    }
+
+    /// The same without a session. Postgres must have started without clients and senders, so that the reload need not refuse anybody.
+    /// The leader makes its slots after the promotion, which releases the lock.
+    async fn load_for_locked_promotion(
+        &self,
+        epoch: Epoch,
+        dynamic: DynamicConfig,
+    ) -> Result<Option<Position>, InstanceError> {
+        let applied = self.applied();
+        if applied.access() == ClientAccess::Open
+            || applied.wanted.admitted.as_ref().is_some_and(|it| it.epoch != epoch)
+        {
+            self.stop_locked().await?;
+            return Err(InstanceError::RestartsUnderLock);
+        }
+        let generation = self.write_config(dynamic, false).await?.generation;
+        self.signal_reload().await?;
+        self.note_seen(generation)?;
+        Ok(self.scan_wal().await?.map(|(end, _)| end))
+    }
+
+    /// Asks for the promotion as `pg_ctl` does, and waits until recovery has ended.
+    async fn promote_locked(&self, postmaster: ProcessId) -> Result<(), InstanceError> {
+        let (config, begun) = (self.config(), Tick::now());
+        let trigger = config.data_dir.join("promote");
+        atomic_files::replace(&trigger, b"", config.owner(), atomic_files::Survives::Processes)
+            .and_then(|()| postmaster.signal(Signal::USR1))
+            .map_err(InstanceError::file("ask for a promotion with", &trigger))?;
+        while postmaster.is_alive() && is_standby_start(&config) && Tick::now().since(begun) < PROMOTE_TIME_MAX {
+            crate::slowness::pause(Duration::from_millis(2)).await;
+        }
+        Ok(())
+    }
+
     /// Promotes the standby, and fences Postgres if it ends up on another timeline than `timeline`. If this promotion has already happened,
     /// it returns the same result at once.
     pub async fn promote(&self, epoch: Epoch, timeline: Timeline) -> Result<Promoted, InstanceError> {
         let _changing = self.changing.lock().await;
         let postmaster =
             self.guard_status().await?.and_then(|status| status.postmaster).ok_or(InstanceError::NotRunning)?;
-        if self.is_in_recovery().await? {
+        let is_locked = self.is_locked_standby().await;
+        if is_locked || self.is_in_recovery().await? {
             let applied = self.applied();
             let prepared = applied.seen.as_ref() == Some(&applied.wanted)
                 && applied.access() == ClientAccess::Holding
@@ -106,7 +156,12 @@ impl Instance {
             }
             // Save the epoch before promoting, so that a restarted daemon that finds a primary knows in which epoch it was promoted.
             save_promotion(&self.config(), &Promotion { epoch, timeline, postmaster, outcome: None })?;
-            let asked = self.query_kept("promote", "SELECT pg_promote(wait => false)").await;
+            let asked = match is_locked {
+                true => self.promote_locked(postmaster).await,
+                false => {
+                    self.query_kept("promote", "SELECT pg_promote(wait => false)").await.map(drop).map_err(Into::into)
+                }
+            };
             // Ignore the error of `pg_promote` if Postgres is a primary by now: a promotion from an earlier call has just finished.
             if asked.is_err() && self.is_in_recovery().await? {
                 asked?;

@@ -73,6 +73,7 @@ impl Instance {
         kill_leftover_programs(&self.config()).await?;
         forget_promotion(&self.config())?;
         self.gateway_role_seen.store(false, Ordering::Relaxed);
+        std::mem::take(&mut *self.scanned.lock().unwrap_or_else(PoisonError::into_inner));
         remove_upstream_certificates(&self.config(), None)?;
         let settings = config.clone();
         let burned = on_disk("prepare a start in", &config.data_dir, move || {
@@ -129,6 +130,7 @@ impl Instance {
                         self.keep(sql);
                         return Ok(Started::Accepting);
                     }
+                    Err(NoConnection::Other(_)) if self.is_locked().await => return Ok(Started::Recovering),
                     Err(NoConnection::NotYet | NoConnection::Refused | NoConnection::Other(_)) => {}
                 }
             }
@@ -202,6 +204,14 @@ impl Instance {
             }
             // A guard event ends the wait early. The timeout covers events that are missed while the guard's connection is replaced.
             let _ = tokio::time::timeout(Duration::from_millis(50), events.recv()).await;
+        }
+    }
+
+    /// Stops a standby whose logins wait for a lock. Without a session, only a stop proves that its clients and senders are gone.
+    pub(super) async fn stop_locked(&self) -> Result<(), InstanceError> {
+        match self.stop(StopMode::Fast, WATCHED).await {
+            Err(InstanceError::DidNotStop { .. }) => self.fence().await,
+            stopped => stopped,
         }
     }
 

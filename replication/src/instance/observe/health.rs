@@ -3,6 +3,7 @@
 
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::STATEMENT_TIME_MAX;
+use crate::instance::connection::process_titles;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceError};
@@ -22,6 +23,19 @@ pub struct RecoveryProgress {
     pub title: String,
     /// The MiB that Postgres' startup process has read so far, as a sign that recovery is progressing.
     pub read_mib: u64,
+    /// The startup process sleeps on its latch. Before Postgres is consistent, it does so only when it finds no further WAL.
+    #[serde(default)]
+    pub sleeps: bool,
+    /// A WAL receiver streams, and is neither stopped nor waiting for its disk.
+    #[serde(default)]
+    pub streams: bool,
+}
+
+impl RecoveryProgress {
+    /// The name of the WAL segment that replay has opened or waits for. Later segments have greater names.
+    pub fn segment(&self) -> Option<&str> {
+        self.title.split_whitespace().find(|word| timelines::is_segment_name(word))
+    }
 }
 
 impl Instance {
@@ -36,10 +50,15 @@ impl Instance {
         let postmaster = self.guard_status().await.ok()??.postmaster?;
         let children = proc::children_of(postmaster.pid).ok()?;
         let title = |pid: i32| proc::command_line(pid).into_iter().next().filter(|title| title.contains(": startup"));
-        let (pid, title) = children.into_iter().find_map(|stat| title(stat.pid).map(|title| (stat.pid, title)))?;
+        let (pid, title) = children.iter().find_map(|stat| title(stat.pid).map(|title| (stat.pid, title)))?;
         let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
         let read = io.lines().find_map(|line| line.strip_prefix("rchar: ")?.trim().parse::<u64>().ok());
-        Some(RecoveryProgress { title, read_mib: read.unwrap_or(0) >> 20 })
+        let sleeps = std::fs::read_to_string(format!("/proc/{pid}/wchan")).is_ok_and(|call| call.contains("poll"));
+        let streams = children.iter().any(|stat| {
+            matches!(stat.state, 'R' | 'S')
+                && process_titles::is_streaming_receiver(&process_titles::title_of(stat.pid))
+        });
+        Some(RecoveryProgress { title, read_mib: read.unwrap_or(0) >> 20, sleeps, streams })
     }
 
     /// Whether the control file says that pages have checksums.

@@ -1,6 +1,6 @@
-//! Reads the state of a Postgres for reports and for operators. Four files also act: `probe` terminates WAL senders that endanger
-//! replication and keeps a far stream open, `queries` cancels a query on request, `rest` prepares a sleep, and `statements` creates its
-//! extension.
+//! Reads the state of a Postgres for reports and for operators. Five files also act: `probe` terminates WAL senders that endanger
+//! replication and keeps a far stream open, `queries` cancels a query on request, `rest` prepares a sleep, `service` completes a smart
+//! shutdown, and `statements` creates its extension.
 
 pub mod addresses;
 pub mod collations;
@@ -13,6 +13,7 @@ pub mod probe;
 pub mod queries;
 pub mod query_text;
 pub mod rest;
+pub mod service;
 pub mod sessions;
 pub mod software_used;
 pub mod statements;

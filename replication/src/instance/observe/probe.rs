@@ -3,16 +3,19 @@
 
 use crate::instance::config::sync_standby_names;
 use crate::instance::connection::local_sql::{IN_RECOVERY, NoConnection, STATEMENT_TIME_MAX, Sql};
+use crate::instance::connection::process_titles;
 use crate::instance::connection::role_names;
 use crate::instance::disk::promotion_file::Promotion;
 use crate::instance::handle::applied_config::Applied;
 use crate::instance::handle::processes::postgres_processes;
+use crate::instance::handle::waiting_logins::is_standby_start;
 use crate::instance::lifecycle::promote::promotion_of;
 use crate::instance::wal::end_of_wal::{self, WalSeen};
 use crate::instance::wal::timelines::{self, timeline_of_file};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::{ProcessId, Stat};
 use crate::slowness::stretch;
+use pgstead_types::report::wal_marks::Replay;
 use pgstead_types::report::{PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen, StandbySeen};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
 use serde::Deserialize;
@@ -28,7 +31,7 @@ const SENDERS_OF_MEMBER: usize = 2;
 /// Reads a standby's WAL receiver and physical slots. The probe sends it together with the statements of [`end_of_wal`].
 const STANDBY: &str = "SELECT json_build_object(\
       'streaming', status = 'streaming', \
-      'slots', (SELECT coalesce(json_agg(slot_name), '[]') FROM pg_replication_slots \
+      'slots', (SELECT coalesce(json_agg(slot_name), '[]') FROM pg_get_replication_slots() \
         WHERE slot_type = 'physical' AND wal_status IS DISTINCT FROM 'lost'), \
       'has_heard', last_msg_receipt_time <> last_msg_send_time, \
       'silent_ms', greatest(0, (extract(epoch from clock_timestamp() - last_msg_receipt_time) * 1000)::bigint)) \
@@ -36,17 +39,18 @@ const STANDBY: &str = "SELECT json_build_object(\
 
 const ASKING_STANDBY: &str = "query the status of a standby";
 
+/// The views of these functions join `pg_authid` and `pg_database`, and would wait for a lock on them.
 const PRIMARY: &str = "SELECT json_build_object(\
      'flushed', pg_current_wal_flush_lsn(), \
      'file', pg_walfile_name(pg_current_wal_insert_lsn()), \
      'sync_names', current_setting('synchronous_standby_names'), \
      'senders_max', current_setting('max_wal_senders')::int, \
-     'slots', (SELECT coalesce(json_agg(slot_name), '[]') FROM pg_replication_slots \
+     'slots', (SELECT coalesce(json_agg(slot_name), '[]') FROM pg_get_replication_slots() \
         WHERE slot_type = 'physical' AND wal_status IS DISTINCT FROM 'lost'), \
      'senders', (SELECT coalesce(json_agg(json_build_object(\
-        'pid', pid, 'counts', sync_priority > 0, 'name', application_name, 'streaming', state = 'streaming', \
-        'flushed', flush_lsn, 'replayed', replay_lsn, 'replied', reply_time, 'dn', client_dn) ORDER BY backend_start), '[]') \
-        FROM pg_stat_replication LEFT JOIN pg_stat_ssl USING (pid)))";
+        'pid', pid, 'counts', sync_priority > 0, 'name', application_name, 'streaming', sender.state = 'streaming', \
+        'flushed', flush_lsn, 'replayed', replay_lsn, 'replied', reply_time, 'dn', ssl_client_dn) ORDER BY backend_start), '[]') \
+        FROM pg_stat_get_wal_senders() AS sender JOIN pg_stat_get_activity(NULL) USING (pid)))";
 
 #[derive(Deserialize)]
 struct ReceiverRow {
@@ -137,6 +141,9 @@ impl Instance {
             *kept = Some(sql);
             return Ok(seen);
         }
+        if self.is_locked().await {
+            return self.observe_locked().await;
+        }
         match Sql::try_connect(&self.config()).await {
             Ok(sql) => {
                 let seen = self.ask(&sql, postmaster).await?;
@@ -155,6 +162,36 @@ impl Instance {
         }
     }
 
+    /// Observes a Postgres whose logins wait for a lock, from its processes and its files.
+    async fn observe_locked(&self) -> Result<PostgresSeen, InstanceError> {
+        let (config, applied) = (self.config(), self.applied());
+        if !is_standby_start(&config) {
+            return Ok(PostgresSeen::Unresponsive { why: "its logins wait for a lock on a catalog".to_string() });
+        }
+        // A receiver exits when its upstream is silent, so one that streams has heard from it lately.
+        let receiver = self.receiver_process().await?.map(|process| ReceiverSeen {
+            streaming: process_titles::is_streaming_receiver(&process_titles::title_of(process.pid)),
+            silent_ms: 0,
+        });
+        let end = if receiver.is_none() { self.scan_wal().await? } else { None };
+        let pg_wal = config.pg_wal();
+        let expects = end.map(|(end, _)| timelines::expected_after(&pg_wal, end.timeline)).transpose();
+        Ok(PostgresSeen::Standby(StandbySeen {
+            upstream: applied.upstream(),
+            unfinished: applied.unfinished(),
+            receiver,
+            replayed: end.map(|(end, _)| end.lsn).unwrap_or_default(),
+            position: end.map(|(end, _)| end),
+            replay: end.map(|(_, readable)| Replay::Ended { readable }),
+            is_recovered: true,
+            expects: expects.map_err(InstanceError::file("read", &pg_wal))?.flatten(),
+            relays_to: applied.relays_to(),
+            // Its slots cannot be read or changed now.
+            slots: applied.relays_to(),
+            access: applied.access(),
+        }))
+    }
+
     async fn ask(&self, sql: &Sql, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
         let config = self.config();
         let applied = self.applied();
@@ -166,7 +203,12 @@ impl Instance {
             let (Some(wal), Some(receiver)) = (positions, receiver) else {
                 return Err(InstanceError::SqlAnswer { doing: ASKING_STANDBY, answer: format!("{values:?}") });
             };
-            standby_seen(&config, &applied, WalSeen { startup_wait: wait, ..wal }, receiver)
+            let wal = WalSeen { startup_wait: wait, ..wal };
+            let mut standby = standby_seen(&config, &applied, &wal, receiver)?;
+            if standby.receiver.is_none() {
+                standby.replay = self.observe_replay(&wal, standby.position).await;
+            }
+            Ok(PostgresSeen::Standby(standby))
         } else {
             let doing = "query the status of a primary";
             let text = sql.prepared_values(doing, "", &[PRIMARY], STATEMENT_TIME_MAX).await?.pop().flatten();
@@ -272,13 +314,13 @@ impl Instance {
 fn standby_seen(
     config: &InstanceConfig,
     applied: &Applied,
-    wal: WalSeen,
+    wal: &WalSeen,
     receiver: ReceiverRow,
-) -> Result<PostgresSeen, InstanceError> {
+) -> Result<StandbySeen, InstanceError> {
     let pg_wal = config.pg_wal();
     let reading = InstanceError::file("read", &pg_wal);
     let read_position = || -> std::io::Result<_> {
-        let position = end_of_wal::position_of(&wal, &pg_wal)?;
+        let position = end_of_wal::position_of(wal, &pg_wal)?;
         let expects = position.map(|position| timelines::expected_after(&pg_wal, position.timeline)).transpose()?;
         Ok((position, expects.flatten()))
     };
@@ -287,17 +329,19 @@ fn standby_seen(
     let silent_ms = receiver.silent_ms.unwrap_or(0);
     let far = applied.wanted.upstream.as_ref().filter(|follow| follow.far_round_trip_ms.is_some());
     let is_broken = receiver.has_heard == Some(true) && far.is_some_and(|far| silent_ms >= far.usual_timeout_ms());
-    Ok(PostgresSeen::Standby(StandbySeen {
+    Ok(StandbySeen {
         upstream: applied.upstream(),
         unfinished: applied.unfinished(),
         receiver: receiver.streaming.map(|streaming| ReceiverSeen { streaming: streaming && !is_broken, silent_ms }),
         replayed: wal.replayed.unwrap_or_default(),
         position,
+        replay: None,
+        is_recovered: wal.may_be_recovered(),
         expects,
         relays_to: applied.relays_to(),
         slots: members_of(&receiver.slots),
         access: applied.access(),
-    }))
+    })
 }
 
 fn primary_seen(
@@ -363,11 +407,6 @@ impl Instance {
     pub fn take_false_sender(&self) -> Option<String> {
         self.false_sender.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
-}
-
-/// True if `standby.signal` exists. Every start creates the file, and a promotion removes it before Postgres writes as a primary.
-fn is_standby_start(config: &InstanceConfig) -> bool {
-    pgstead_nofollow::exists(config.data_dir.join("standby.signal"))
 }
 
 #[cfg(test)]

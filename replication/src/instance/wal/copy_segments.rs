@@ -15,6 +15,8 @@ use std::path::Path;
 
 /// The space that must stay free after the segments are fetched, because the first checkpoint also writes WAL.
 const ROOM_LEFT: u64 = 64 << 20;
+/// How many bytes before its end the local WAL must share with a fetched segment. WAL of another history differs in any few records.
+const COMPARED_BYTES: usize = 256;
 
 /// A WAL segment, with a file name such as `000000030000000100000002`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -93,9 +95,10 @@ impl Instance {
         .await
     }
 
-    /// Durably writes a fetched segment into `pg_wal`. The segment must match the local one up to `own`, the end of this member's WAL.
+    /// Durably writes a fetched segment into `pg_wal`. The local WAL stays up to its end `own`, because the source may be damaged
+    /// there. The last bytes before `own` must match.
     /// Postgres must be stopped, unless the segment is an old one for the archive.
-    pub async fn install_segment(&self, segment: &Segment, bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
+    pub async fn install_segment(&self, segment: &Segment, mut bytes: Vec<u8>, own: Lsn) -> Result<(), InstanceError> {
         if !segment.is_old
             && (self.guard_status().await?.is_some_and(|status| !status.tree_empty)
                 || !postgres_processes(&self.config())?.is_empty())
@@ -118,7 +121,7 @@ impl Instance {
         let held = own.0.saturating_sub(segment.begin.0).min(segment.bytes) as usize;
         let owner = config.owner();
         let same = on_disk("write", &path.clone(), move || {
-            if held > 0 && !begins_with(&path, &bytes[..held])? {
+            if held > 0 && !take_local_start(&path, &mut bytes[..held])? {
                 return Ok(false);
             }
             atomic_files::replace(&path, &bytes, owner, Survives::PowerLoss).map(|()| true)
@@ -132,10 +135,12 @@ impl Instance {
     }
 }
 
-fn begins_with(path: &Path, bytes: &[u8]) -> io::Result<bool> {
-    let mut held = vec![0; bytes.len()];
-    match open_plain(path)?.read_exact(&mut held) {
-        Ok(()) => Ok(held == bytes),
+/// Replaces `bytes` with the start of the local segment. Returns whether both end alike.
+fn take_local_start(path: &Path, bytes: &mut [u8]) -> io::Result<bool> {
+    let compared = bytes.len().saturating_sub(COMPARED_BYTES);
+    let fetched = bytes[compared..].to_vec();
+    match open_plain(path)?.read_exact(bytes) {
+        Ok(()) => Ok(bytes[compared..] == fetched),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
         Err(error) => Err(error),
     }

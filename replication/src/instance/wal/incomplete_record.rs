@@ -1,6 +1,8 @@
 //! Deals with a standby whose WAL ends inside a record (`docs/decisions/0141-an-incomplete-record-at-the-end-of-the-wal.md`).
 
-use super::segment_file::{FIRST_HEADER_BYTES, PAGE_ADDRESS_AT, PAGE_BYTES, SegmentOnDisk, past_header};
+use super::segment_file::{
+    FIRST_HEADER_BYTES, FLAGS_AT, PAGE_ADDRESS_AT, PAGE_BYTES, REMAINING_AT, SegmentOnDisk, past_header,
+};
 use super::timelines::segment_name;
 use crate::atomic_files::{self, Survives};
 use crate::instance::disk::blocking_io::on_disk;
@@ -9,10 +11,8 @@ use pgstead_types::{Lsn, Position};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The offsets of `xlp_info`, `xlp_tli` and `xlp_rem_len` in a page header.
-const FLAGS_AT: usize = 2;
+/// The offset of `xlp_tli` in a page header.
 const TIMELINE_AT: usize = 4;
-const REMAINING_AT: usize = 16;
 /// `XLP_LONG_HEADER`, and in particular not `XLP_FIRST_IS_CONTRECORD`.
 const FIRST_PAGE_FLAGS: u16 = 2;
 

@@ -5,6 +5,7 @@ pub mod copy_segments;
 pub mod end_of_wal;
 pub mod fetch_after_rewind;
 mod incomplete_record;
+mod record_reader;
 pub mod repository_wal;
 mod segment_file;
 mod sparse_segments;

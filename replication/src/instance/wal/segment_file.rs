@@ -8,6 +8,9 @@ use std::path::Path;
 
 /// `XLOG_BLCKSZ`. The segments of a Postgres that was built with another size are left alone.
 pub(super) const PAGE_BYTES: u64 = 8192;
+/// The offsets of `xlp_info` and `xlp_rem_len` in each page header.
+pub(super) const FLAGS_AT: usize = 2;
+pub(super) const REMAINING_AT: usize = 16;
 /// The offset of `xlp_pageaddr`, the LSN of the page, in each page header.
 pub(super) const PAGE_ADDRESS_AT: u64 = 8;
 /// The offset of `xlp_xlog_blcksz` in the header of a segment's first page.

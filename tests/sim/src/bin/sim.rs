@@ -29,6 +29,7 @@ const KINDS: &[(&str, Run)] = &[
     ("--workers", pgstead_sim::workers::run_workers_seed),
     ("--home", pgstead_sim::home::run_home_seed),
     ("--slow", pgstead_sim::slow_members::run_slow_seed),
+    ("--sick", pgstead_sim::sick_hosts::run_sick_seed),
     ("--inquiries", pgstead_sim::inquiries::run_inquiries_seed),
 ];
 

@@ -249,6 +249,8 @@ impl World {
         let Some(incarnation) = self.machines[n].data().map(|data| data.incarnation) else {
             return Part::Failed("there is no data".into());
         };
+        let watch = self.machines[n].daemon.as_ref().map(|daemon| daemon.wal_watch).unwrap_or_default();
+        let position = watch.calc_promise(incarnation, position);
         self.machines[n].disk.notes.answer = Some(PromiseAnswer { epoch, incarnation, position });
         self.machines[n].answered = self.machines[n].answered.max(epoch);
         self.spring_promise_trap(n);

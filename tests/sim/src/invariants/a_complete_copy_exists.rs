@@ -17,7 +17,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
     }
     let folders = world.machines.iter().flat_map(|machine| [&machine.disk.data, &machine.disk.aside]).flatten();
     let has_all = |data: &crate::machine::Data| {
-        data.complete && data.wal.rows(data.flushed).filter(|row| wanted[*row as usize]).count() == count
+        data.complete && data.wal.rows(data.readable()).filter(|row| wanted[*row as usize]).count() == count
     };
     if count == 0 || folders.into_iter().any(has_all) {
         return Ok(());

@@ -12,6 +12,7 @@ mod extras_count_for_nothing;
 mod history_is_whole;
 pub(crate) mod hooks_delay_no_failover;
 mod host_rules_hold;
+pub(crate) mod intact_copy_wins;
 mod lease_before_replacement;
 mod leaves_set_before_rebuild;
 mod never_streams_older_epoch;
@@ -61,6 +62,8 @@ pub struct Checks {
     asked: Option<(u8, u8, Durability)>,
     /// The rows whose loss the operator has accepted by forcing a failover.
     pub forgiven: BTreeSet<u64>,
+    /// The host with the only intact copy of some rows stays away for longer than an election waits, and nobody else knows of them.
+    pub absent_copy: Option<usize>,
     /// The epochs in which `ALTER SYSTEM` has emptied the leader's sync set, while the record does not know of it yet.
     pub windows: BTreeMap<Epoch, Window>,
     pub rows: Rows,

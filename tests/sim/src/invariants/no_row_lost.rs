@@ -15,7 +15,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
     // Lost rows are forgiven only if a forced failover since the last confirmed epoch has retired some member's data.
     let forced = cluster_forced(world, before, epoch);
     let Some(leader) = world.leader() else { return Ok(()) };
-    if forced {
+    if forced || super::intact_copy_wins::is_excused(world, leader) {
         let lost = lost_rows(world, leader);
         if !lost.is_empty() {
             world.say(format!("given up  rows {lost:?}, as was accepted"));
@@ -54,7 +54,7 @@ fn give_up(world: &mut World, leader: usize) {
 fn rows_of(world: &World, member: usize) -> Vec<bool> {
     let mut has = vec![false; world.row as usize + 1];
     if let Some(data) = world.machines[member].data() {
-        data.wal.rows(data.flushed).for_each(|row| has[row as usize] = true);
+        data.wal.rows(data.readable()).for_each(|row| has[row as usize] = true);
     }
     has
 }

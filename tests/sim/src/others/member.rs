@@ -105,6 +105,8 @@ impl Member {
                     replayed: Lsn(0),
                     position: None,
                     expects: None,
+                    replay: None,
+                    is_recovered: false,
                     relays_to: BTreeSet::new(),
                     slots: BTreeSet::new(),
                     access,

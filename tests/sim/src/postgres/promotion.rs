@@ -46,6 +46,9 @@ impl World {
 
     /// Starts the promotion. Postgres takes the first timeline after its own that has no history file, and writes that file.
     pub(super) fn begin_promotion(&mut self, n: usize) {
+        if self.machines[n].is_replay_behind() {
+            return self.inner(Duration::from_millis(50), n, PostgresEvent::PromotionBegins);
+        }
         let Some((run, data)) = self.machines[n].live() else { return };
         if !run.postmaster || run.mode != Mode::Standby {
             return;
@@ -82,7 +85,9 @@ impl World {
         }
         let Some((run, data)) = self.machines[n].live() else { return };
         let Some(timeline) = run.target_timeline.filter(|_| run.postmaster) else { return };
-        data.wal.truncate(data.flushed);
+        // The new timeline begins wherever replay has ended.
+        data.wal.truncate(data.readable());
+        data.damaged_at = None;
         let fork = data.wal.lsn(data.wal.len());
         if data.wal.max_connections(data.wal.len()) != run.max_connections {
             data.wal.write(timeline, WalContent::MaxConnections(run.max_connections));

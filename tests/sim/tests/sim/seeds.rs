@@ -164,6 +164,12 @@ fn no_outage_waits_for_a_copy_and_slow_members_take_no_turns() {
     hold("--slow", pgstead_sim::slow_members::run_slow_seed, 1..=25);
 }
 
+/// Disks damage or forget WAL, replay is held up, and leaders refuse logins or flush slowly.
+#[test]
+fn sick_hosts_lose_no_row_while_one_copy_is_intact() {
+    hold("--sick", pgstead_sim::sick_hosts::run_sick_seed, 1..=60);
+}
+
 /// The mutant `start_not_awaited` has the same effect, but needs a second build.
 #[test]
 fn a_controller_that_waits_for_no_start_breaks_both_invariants_of_slow_members() {

@@ -249,6 +249,8 @@ fn an_unconfirmed_leader_has_acknowledged_nothing_to_wait_for() {
             position: Some(position),
             access: ClientAccess::Holding,
             expects: None,
+            replay: None,
+            is_recovered: false,
             relays_to: Default::default(),
             slots: Default::default(),
             unfinished: None,

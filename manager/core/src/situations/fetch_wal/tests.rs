@@ -58,7 +58,8 @@ fn the_healthy_candidate_that_lacks_least_fetches_and_leads() {
 #[test]
 fn no_wal_is_fetched_if_the_healthy_candidates_are_enough() {
     // With `k` = 2 of three standbys, any two standbys together have all acknowledged commits, so the unhealthy one's WAL is not needed.
-    let mut world = lost().recorded(|record| record.configs[0].sync_set.needed = 2);
+    let world = lost().with_primary(|primary| primary.sync_set = Some(set(&["b", "c", "d"], 2)));
+    let mut world = world.recorded(|record| record.configs[0].sync_set.needed = 2);
     assert_eq!(chosen(&world.decide()), Some(incarnation("c", 1)));
 }
 

@@ -68,7 +68,9 @@ fn commits_that_only_a_member_that_never_leads_has_are_fetched_first() {
 
 #[test]
 fn wal_outside_the_sync_set_is_not_fetched() {
-    let four = three().standby("d", lag(0)).recorded(|record| record.configs[0].sync_set = set(&["c", "d"], 1));
+    let four = world().leader("a").standby("b", lag(0)).standby("c", lag(200)).standby("d", lag(300));
+    let four = four.with_primary(|primary| primary.sync_set = Some(set(&["c", "d"], 1)));
+    let four = four.recorded(|record| record.configs[0].sync_set = set(&["c", "d"], 1));
     let mut world = lost(ruled(four, &["b.acknowledges=false"]), &[("b", 0), ("c", 200), ("d", 300)]);
     let Some(ClusterChange::Choose { leader, sync_set, .. }) = world.decide().change else { panic!("no choice") };
     assert_eq!((leader, sync_set), (incarnation("c", 1), set(&["d"], 1)));

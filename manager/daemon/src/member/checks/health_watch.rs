@@ -5,6 +5,7 @@ use crate::member::periodic::Periodic;
 use crate::member_state::durable_notes::Notes;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
 use pgstead_replication::{AnyInstance, InstanceError};
+use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
 use pgstead_types::{Bytes, Incarnation, Tick, Trouble};
 use std::collections::VecDeque;
@@ -17,6 +18,8 @@ const UNSTREAMED: Duration = Duration::from_secs(5);
 /// Recovery counts as stuck if it stays at the same WAL segment and reads nothing for this long. Postgres polls ten times per second, so
 /// after minutes the awaited WAL is not going to arrive.
 const STUCK: Duration = Duration::from_secs(120);
+/// Recovery also counts as stuck if it has opened no new segment for this long, and has mostly slept meanwhile. It then lacks WAL.
+const STARVED: Duration = Duration::from_secs(10);
 /// This many starts of Postgres after unplanned exits, within `LOOP_WINDOW`, count as a crash loop.
 const LOOP_STARTS: usize = 5;
 const LOOP_WINDOW: Duration = Duration::from_secs(600);
@@ -38,6 +41,8 @@ pub struct HealthWatch {
     unstreamed_since: Option<Tick>,
     upstream_wal: UpstreamWalCheck,
     unanswered_since: Option<Tick>,
+    unanswered_replay: FurthestSegment,
+    starved: Starvation,
     recovery: Option<(RecoveryProgress, Tick)>,
     /// The incarnation whose WAL recovery made no progress, and the reason. It is remembered so that the member still reports the problem
     /// after Postgres has been stopped.
@@ -49,6 +54,38 @@ pub struct HealthWatch {
     stopped_on_purpose: bool,
     checksums: Periodic<(Incarnation, Result<u64, InstanceError>)>,
     storage: Storage,
+}
+
+/// The last WAL segment that replay has come to, and when.
+#[derive(Default)]
+struct FurthestSegment(Option<(Option<String>, Tick)>);
+
+impl FurthestSegment {
+    /// Returns when replay last came to a new segment, or `first` if it has not since the first look.
+    fn note(&mut self, progress: &RecoveryProgress, first: Tick, now: Tick) -> Tick {
+        let segment = progress.segment().map(str::to_string);
+        let (furthest, at) = self.0.get_or_insert_with(|| (segment.clone(), first));
+        if segment > *furthest {
+            (*furthest, *at) = (segment, now);
+        }
+        *at
+    }
+}
+
+#[derive(Default)]
+struct Starvation {
+    furthest: FurthestSegment,
+    /// How many more looks at that segment have found the startup process asleep than awake.
+    asleep: i64,
+}
+
+impl Starvation {
+    /// Returns whether recovery waits for WAL that does not come.
+    fn note(&mut self, progress: &RecoveryProgress, now: Tick) -> bool {
+        let since = self.furthest.note(progress, now, now);
+        self.asleep = if since == now { 0 } else { self.asleep + if progress.sleeps { 1 } else { -1 } };
+        self.asleep > 0 && now.since(since) >= STARVED
+    }
 }
 
 /// The check of whether a standby's upstream still has the WAL that the standby needs next.
@@ -92,6 +129,7 @@ impl HealthWatch {
     pub async fn look(
         &mut self,
         instance: &Arc<AnyInstance>,
+        cluster: &ClusterRecord,
         seen: &MemberReport,
         notes: &mut Notes,
         source: impl Fn(Upstream) -> Option<UpstreamSource>,
@@ -102,9 +140,9 @@ impl HealthWatch {
             self.answers_since.get_or_insert(now);
         }
         troubles.extend(self.crash_loop(now));
-        troubles.extend(self.answers(seen, now));
+        troubles.extend(self.answers(instance, seen, now).await);
         troubles.extend(self.stream(instance, seen, now, source));
-        troubles.extend(self.recovery(instance, seen, now).await);
+        troubles.extend(self.recovery(instance, cluster, seen, now).await);
         troubles.extend(self.checksums(instance, seen, notes));
         if seen.volume_present && seen.identity().is_some() {
             troubles.extend(self.storage.look(instance));
@@ -118,13 +156,17 @@ impl HealthWatch {
         (lately >= LOOP_STARTS && !is_over).then_some(Trouble::CrashLoop { starts: lately as u32 })
     }
 
-    fn answers(&mut self, seen: &MemberReport, now: Tick) -> Option<Trouble> {
+    async fn answers(&mut self, instance: &AnyInstance, seen: &MemberReport, now: Tick) -> Option<Trouble> {
         let PostgresSeen::Unresponsive { why } = &seen.postgres else {
-            self.unanswered_since = None;
+            (self.unanswered_since, self.unanswered_replay) = Default::default();
             return None;
         };
         let since = *self.unanswered_since.get_or_insert(now);
-        (now.since(since) >= HUNG).then(|| Trouble::Hung { why: why.clone() })
+        // A hung member is killed. A standby that streams may be acknowledging commits, and a replay that advances would begin again.
+        let progress = instance.recovery_progress().await;
+        let advanced = progress.as_ref().map_or(since, |progress| self.unanswered_replay.note(progress, since, now));
+        let streams = progress.is_some_and(|progress| progress.streams);
+        (!streams && now.since(advanced) >= HUNG).then(|| Trouble::Hung { why: why.clone() })
     }
 
     fn stream(
@@ -170,14 +212,27 @@ impl HealthWatch {
         check.why.clone().map(|why| Trouble::StreamRefused { why })
     }
 
-    async fn recovery(&mut self, instance: &AnyInstance, seen: &MemberReport, now: Tick) -> Option<Trouble> {
+    async fn recovery(
+        &mut self,
+        instance: &AnyInstance,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+        now: Tick,
+    ) -> Option<Trouble> {
         if !matches!(seen.postgres, PostgresSeen::Starting) {
-            self.recovery = None;
+            (self.recovery, self.starved) = Default::default();
             let down = matches!(seen.postgres, PostgresSeen::Down { .. });
             self.stuck = self.stuck.take().filter(|(of, _)| down && seen.incarnation() == Some(*of));
             return self.stuck.clone().map(|(_, why)| Trouble::RecoveryStuck { why });
         }
-        let mark = instance.recovery_progress().await?;
+        let progress = instance.recovery_progress().await?;
+        // Only a head gets WAL before it is consistent.
+        if self.starved.note(&progress, now) && cluster.head().is_none() {
+            let why = "its WAL ends before its data is consistent".to_string();
+            self.stuck = seen.incarnation().map(|of| (of, why.clone()));
+            return Some(Trouble::RecoveryStuck { why });
+        }
+        let mark = RecoveryProgress { sleeps: false, streams: false, ..progress };
         match &self.recovery {
             Some((before, since)) if *before == mark => {
                 let stuck = now.since(*since) >= STUCK;
@@ -240,6 +295,22 @@ impl Storage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_recovery_that_sleeps_at_one_segment_is_starved() {
+        let is_starved = |sleeps: bool, segments_per_minute: u64| {
+            let mut watch = Starvation::default();
+            (1..60).any(|second| {
+                let title = format!("startup recovering {:024X}", second * segments_per_minute / 60);
+                watch.note(
+                    &RecoveryProgress { title, read_mib: 0, sleeps, streams: false },
+                    Tick::from_millis(second * 1000),
+                )
+            })
+        };
+        assert!(is_starved(true, 0));
+        assert!(!is_starved(false, 0) && !is_starved(true, 12));
+    }
 
     #[test]
     fn a_crash_loop_ends_when_postgres_stays_up_and_returns_with_the_next_crash() {

@@ -1,80 +1,127 @@
-//! Checks on the leader that an application can log in. pgstead's own sessions use another database and ignore the settings
-//! that can break a login, so the probe would not notice.
+//! Tests that a client can log in to a member. pgstead's kept session would not notice: it has logged in already, uses another database,
+//! and ignores the settings that can break a login.
+//!
+//! The superuser's test runs on every member, so that the controller can compare them. The owner's test, with TLS and a password, runs
+//! only on the leader. Its failure has the same cause on every member, and is only reported.
 
-use crate::member::periodic::{Periodic, Turn};
+use crate::member::context::NodeContext;
+use crate::member::periodic::Periodic;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LoginResult;
-use pgstead_types::report::ClientAccess;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::service::Logins;
+use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Client, Verdict};
-use pgstead_types::{Finding, FindingCode, Tick};
+use pgstead_types::{Finding, FindingCode, Lsn, Tick};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
-/// How often a test login is made. Each costs the leader a process, a TLS handshake and a SCRAM exchange.
-const LOGIN_EVERY: Duration = Duration::from_secs(15);
-/// The shorter interval while logins fail, so that the finding clears soon after the repair.
-const FAILED_LOGIN_EVERY: Duration = Duration::from_secs(3);
+/// How often a leader is tested. Each test costs it a process. Like the other intervals, it is a little below a whole number of beats.
+const LEADER_EVERY: Duration = Duration::from_millis(2900);
+/// The interval on a standby that has replayed nothing since, and in a microVM, where a login costs far more.
+const IDLE_EVERY: Duration = Duration::from_millis(14_900);
+/// The interval while logins fail, so that the finding clears soon after the repair.
+const FAILED_EVERY: Duration = Duration::from_millis(900);
+/// How often the owner is tested. That also costs a TLS handshake and a SCRAM exchange.
+const OWNER_EVERY: Duration = Duration::from_millis(14_900);
 /// How long to wait after the owner's password was refused. Each refusal is a line in the server log, and may look like an attack.
 const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct LoginWatch {
-    /// The flag says whether Postgres refused the role of the database's owner.
-    attempt: Periodic<(LoginResult, bool)>,
-    /// The generation of Postgres' configuration at the last test login.
-    generation: u64,
+    test: Periodic<Option<Logins>>,
+    result: Option<Logins>,
+    /// The generation of Postgres' configuration, and a standby's replay position, at the last test.
+    tested: (u64, Option<Lsn>),
+    owner_test: Periodic<LoginResult>,
     owner_refused_at: Option<Tick>,
-    failure: Option<String>,
+    owner_failure: Option<String>,
 }
 
 impl LoginWatch {
-    /// Returns a finding if the last test login failed.
-    pub fn look(&mut self, turn: &Turn) -> Option<Finding> {
-        let Turn { cluster, seen, .. } = *turn;
-        let primary = seen.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch));
-        if !primary.is_some_and(|primary| primary.access == ClientAccess::Open) {
+    /// Returns the superuser's last result, and a finding if clients cannot use the leader.
+    pub async fn look(
+        &mut self,
+        context: &NodeContext,
+        instance: &Arc<AnyInstance>,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+        wake: &Arc<Notify>,
+    ) -> (Option<Logins>, Option<Finding>) {
+        let leads = cluster.leadership.leader() == Some(seen.member);
+        let is_closed = seen.as_primary().is_some_and(|primary| primary.access != ClientAccess::Open);
+        if cluster.head().is_some()
+            || cluster.sleeps()
+            || cluster.deleted().is_some()
+            || (is_closed && cluster.is_confirmed())
+        {
             *self = Self::default();
-            return None;
+            return (None, None);
         }
-        if let Some((tried, owner_refused)) = self.attempt.take() {
-            self.owner_refused_at = owner_refused.then(Tick::now).or(self.owner_refused_at);
-            match tried {
-                LoginResult::Works => self.failure = None,
-                LoginResult::Fails(why) => self.failure = Some(why),
-                LoginResult::RoleRefused | LoginResult::Unknown => {}
+        if let Some(result) = self.test.take() {
+            self.result = result;
+        }
+        match self.owner_test.take() {
+            Some(LoginResult::Works) => self.owner_failure = None,
+            Some(LoginResult::Fails(why)) => self.owner_failure = Some(why),
+            Some(LoginResult::RoleRefused) => (self.owner_failure, self.owner_refused_at) = (None, Some(Tick::now())),
+            Some(LoginResult::Unknown) | None => {}
+        }
+        let has_failed = !matches!(self.result, None | Some(Logins::Work | Logins::ReadOnly));
+        // During a change of leader, the steps and the clients need the processor.
+        let is_calm = cluster.is_confirmed() && !cluster.switchover.as_ref().is_some_and(|it| it.draining);
+        if is_calm || has_failed || matches!(seen.postgres, PostgresSeen::Unresponsive { .. }) {
+            let now = (instance.generation().await, seen.as_standby().map(|standby| standby.replayed));
+            if now.0 != self.tested.0 {
+                self.owner_test.hurry();
+            }
+            let every = match () {
+                () if has_failed => FAILED_EVERY,
+                () if (leads || now != self.tested) && !cluster.spec.is_in_vm() => LEADER_EVERY,
+                () => IDLE_EVERY,
+            };
+            if self.test.is_due(every) {
+                self.tested = now;
+                let (instance, database, last) = (instance.clone(), cluster.spec.database.clone(), self.result.clone());
+                self.test.start(Some(wake), async move { instance.test_login(&database, last.as_ref()).await });
             }
         }
-        let every = if self.failure.is_some() { FAILED_LOGIN_EVERY } else { LOGIN_EVERY };
-        if turn.may_start
-            && self.attempt.is_due(if self.generation == turn.generation { every } else { Duration::ZERO })
-        {
-            self.generation = turn.generation;
-            self.begin(turn);
+        if !leads || !cluster.is_confirmed() {
+            self.owner_failure = None;
+            return (self.result.clone(), None);
         }
-        let text = format!(
-            "clients cannot log in to database {}: {}. Correct the setting, or restore the database's name or access",
-            cluster.spec.database,
-            self.failure.as_ref()?
-        );
-        Some(Finding::error(FindingCode::LoginFails, text).on_cluster(cluster.id).on_member(seen.member))
+        if is_calm && self.result.is_some() && !has_failed {
+            self.test_owner(&context.config.host, instance, cluster);
+        }
+        (self.result.clone(), self.finding(cluster).map(|it| it.on_cluster(cluster.id).on_member(seen.member)))
     }
 
-    /// Starts a test login as the owner. If the owner is refused, the superuser tests the database, because applications may use other
-    /// roles.
-    fn begin(&mut self, turn: &Turn) {
-        let (cluster, host) = (turn.cluster, turn.context.config.host.clone());
-        let (instance, database) = (turn.instance.clone(), cluster.spec.database.clone());
-        let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
-        let tries_owner = admits_owner(&cluster.spec, &host)
+    fn test_owner(&mut self, host: &str, instance: &Arc<AnyInstance>, cluster: &ClusterRecord) {
+        let (spec, password) = (&cluster.spec, &cluster.secrets.owner_password);
+        let may_try = admits_owner(spec, host)
             && !password.expose().is_empty()
             && self.owner_refused_at.is_none_or(|at| Tick::now().since(at) >= REFUSED_OWNER_EVERY);
-        self.attempt.start(None, async move {
-            let as_owner =
-                if tries_owner { Some(instance.try_login(&host, &database, &owner, &password).await) } else { None };
-            match as_owner {
-                Some(tried @ (LoginResult::Works | LoginResult::Fails(_))) => (tried, false),
-                other => (instance.try_local_login(&database).await, other == Some(LoginResult::RoleRefused)),
-            }
-        });
+        self.owner_failure = self.owner_failure.take().filter(|_| may_try);
+        if may_try && self.owner_test.is_due(if self.owner_failure.is_some() { LEADER_EVERY } else { OWNER_EVERY }) {
+            let (instance, host, password) = (instance.clone(), host.to_string(), password.clone());
+            let (database, owner) = (spec.database.clone(), spec.owner.clone());
+            self.owner_test.start(None, async move { instance.try_login(&host, &database, &owner, &password).await });
+        }
+    }
+
+    fn finding(&self, cluster: &ClusterRecord) -> Option<Finding> {
+        let (name, database) = (&cluster.spec.name, &cluster.spec.database);
+        let correct = "Correct the setting, or restore the database's name or access";
+        let leave = format!("If no failover follows, run `pgstead cluster switchover {name}`");
+        let text = match (&self.result, &self.owner_failure) {
+            (Some(Logins::Refused { why, is_general: true }), _) => format!("{why}. {leave}"),
+            (Some(Logins::Hang), _) => format!("the logins get no answer. {leave}"),
+            (Some(Logins::Refused { why, .. }), _) | (_, Some(why)) => format!("{why}. {correct}"),
+            _ => return None,
+        };
+        Some(Finding::error(FindingCode::LoginFails, format!("clients cannot log in to database {database}: {text}")))
     }
 }
 

@@ -4,6 +4,7 @@ pub mod client_rules;
 pub mod collations;
 pub mod connection_slots;
 pub mod false_wal_sender;
+pub mod flushes;
 pub mod health_watch;
 pub mod huge_pages;
 pub mod inherited_prepared;

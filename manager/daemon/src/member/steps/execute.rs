@@ -103,6 +103,7 @@ pub struct Executor<'a> {
     pub context: &'a NodeContext,
     pub instance: &'a AnyInstance,
     pub notes: &'a mut Notes,
+    pub wal: pgstead_agent::wal_watch::WalWatch,
     pub reports: &'a Reports,
     pub cluster: &'a ClusterRecord,
     pub member: MemberId,
@@ -365,6 +366,7 @@ impl Executor<'_> {
             _ => None,
         };
         let position = self.with_fetched(epoch, position.ok_or(ExecuteError::NoPosition)?).await;
+        let position = self.wal.calc_promise(incarnation, position);
         self.note(|noted| noted.answer = Some(PromiseAnswer { epoch, incarnation, position }))
     }
 

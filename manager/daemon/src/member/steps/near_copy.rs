@@ -101,8 +101,14 @@ impl Executor<'_> {
             copier: self.member,
         };
         let (nodes, failures) = (&self.context.backups.nodes, &self.context.backups.copy_failures);
-        let resumption =
-            Resumption { nodes, failures, from, attempt, rate_max: source.copy_rate_max, is_line_broken: false.into() };
+        let resumption = Resumption {
+            nodes,
+            failures,
+            from,
+            attempt: attempt.into(),
+            rate_max: source.copy_rate_max,
+            is_line_broken: false.into(),
+        };
         resumption.run(self.instance, progress).boxed().await.map_err(ExecuteError::Copy)
     }
 

@@ -4,7 +4,8 @@ use super::execute::{ExecuteError, Executor};
 use crate::member_state::durable_notes::{Keeping, NotedSnapshot};
 use pgstead_replication::instance::{CloneProgress, Divergence, SafetyCopy, UpstreamSource};
 use pgstead_types::report::Upstream;
-use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Tick};
+use pgstead_types::report::wal_marks::LostWal;
+use pgstead_types::{Bytes, Epoch, Incarnation, Lsn, MemberId, Position, SnapshotId, Tick};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -37,6 +38,7 @@ impl Executor<'_> {
         let source = self.source(Upstream::of(leader, epoch))?;
         self.await_head(&source).await;
         self.await_source(&source).await?;
+        self.note_lost_wal()?;
         self.set_old_data_aside().await?;
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
@@ -70,13 +72,27 @@ impl Executor<'_> {
 
     /// Before a rebuild, sets the member's old data directory aside if it is complete. It is kept at least until the new copy is complete.
     pub(super) async fn set_old_data_aside(&self) -> Result<(), ExecuteError> {
-        let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
-        let Some(old) = old else { return Ok(()) };
-        let is_abandoned = self.cluster.is_abandoned(old);
+        let Some(old) = self.old_incarnation() else { return Ok(()) };
+        let has_lost_wal = self.notes.get().lost.is_some_and(|lost| lost.incarnation == old.number);
+        let is_abandoned = self.cluster.is_abandoned(old) || has_lost_wal;
         if self.instance.set_data_aside(is_abandoned.then_some(old)).await? && is_abandoned {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
         }
         Ok(())
+    }
+
+    fn old_incarnation(&self) -> Option<Incarnation> {
+        self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation)
+    }
+
+    /// Notes the acknowledged WAL that the old data has, and that the leader lacks.
+    fn note_lost_wal(&mut self) -> Result<(), ExecuteError> {
+        let old = self.old_incarnation().filter(|old| !self.cluster.is_abandoned(*old));
+        let Some(marks) = self.wal.marks().filter(|marks| Some(marks.incarnation) == old) else { return Ok(()) };
+        let Some(range) = self.cluster.config().and_then(|it| marks.lacking_in(self.cluster, it)) else {
+            return Ok(());
+        };
+        self.note(|noted| noted.lost = Some(LostWal { incarnation: marks.incarnation.number, range }))
     }
 
     pub(super) async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {

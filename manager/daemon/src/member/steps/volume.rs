@@ -173,7 +173,11 @@ impl Executor<'_> {
         let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
         let data_dir = self.instance.config().data_dir.clone();
         let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
-            DataSeen::Present(identity) => self.cluster.is_abandoned(identity.incarnation),
+            DataSeen::Present(identity) => {
+                let marks = self.wal.marks().filter(|marks| marks.incarnation == identity.incarnation);
+                self.cluster.is_abandoned(identity.incarnation)
+                    || marks.is_some_and(|it| it.lost_in(self.cluster).is_some())
+            }
             DataSeen::Foreign { .. } => true,
             DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
         };

@@ -1,0 +1,205 @@
+//! Checks the members' positions against each other, against their marks and against the record, because a disk may have forgotten WAL
+//! (`docs/decisions/0163-a-position-is-checked.md`).
+
+use super::needed_leader::is_starting;
+use super::promises::Promises;
+use super::{health, lease};
+use crate::observed::Observed;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, EpochConfig, EpochReason};
+use pgstead_types::report::wal_marks::{WalMarks, WalRange};
+use pgstead_types::report::{MemberReport, PromiseAnswer, StandbySeen};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Position, Tick};
+use std::collections::BTreeSet;
+
+/// The last report about a member's current data, however old.
+fn report<'a>(cluster: &ClusterRecord, observed: &'a Observed, member: MemberId) -> Option<&'a MemberReport> {
+    let current = cluster.members.get(&member)?.current();
+    observed.last(cluster, member).filter(|report| report.incarnation() == Some(current))
+}
+
+fn standby<'a>(cluster: &ClusterRecord, observed: &'a Observed, member: MemberId) -> Option<&'a StandbySeen> {
+    report(cluster, observed, member)?.as_standby()
+}
+
+fn name(cluster: &ClusterRecord, member: MemberId) -> &str {
+    cluster.members.get(&member).map_or("?", |member| member.name.as_str())
+}
+
+pub(crate) fn damage(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Option<WalRange> {
+    report(cluster, observed, member)?.damaged_wal()
+}
+
+/// The last confirmed configuration, unless its commits may be lost by the operator's choice, or the record may be wrong about it.
+fn binding(cluster: &ClusterRecord) -> Option<&EpochConfig> {
+    let is_forced = cluster.forced.last().is_some_and(|forced| !forced.ended);
+    let config = cluster.configs.first().filter(|config| !config.asynchronous && !config.stands_for_source())?;
+    (!is_forced && cluster.recovering().is_none()).then_some(config)
+}
+
+/// The end of the WAL that the next leader must have, as far as the record and the reports show. Sound promises always include it.
+pub(crate) fn acknowledged(cluster: &ClusterRecord, observed: &Observed) -> Option<Position> {
+    let timeline = binding(cluster)?.timeline;
+    let is_proof = |marks: &WalMarks| {
+        marks.flushed.timeline == timeline
+            && (marks.is_writer || cluster.configs.iter().any(|later| marks.lacking_in(cluster, later).is_some()))
+    };
+    let reported =
+        cluster.members.keys().filter_map(|member| report(cluster, observed, *member)).filter_map(|report| {
+            let primary = report.as_primary().filter(|primary| primary.timeline == timeline);
+            primary.and_then(|it| it.acknowledged()).or(report.marks.filter(is_proof).map(|marks| marks.complete))
+        });
+    // Every member that has confirmed the epoch has WAL beyond its fork. A first epoch may never have been confirmed, and a conversion
+    // begins new WAL.
+    let later_epochs = cluster.history.iter().skip(1).filter(|_| cluster.conversion.is_none());
+    let recorded = later_epochs.filter(|entry| entry.timeline == timeline).map(|entry| entry.fork_lsn).min();
+    reported.chain(recorded).max().map(|lsn| Position { timeline, lsn })
+}
+
+/// The acknowledged WAL that a member at `position` lacks.
+pub(crate) fn lacks(cluster: &ClusterRecord, observed: &Observed, position: Position) -> Option<WalRange> {
+    let upto = acknowledged(cluster, observed).filter(|upto| !cluster.is_prefix(*upto, position))?;
+    let fork = cluster.ancestry(position.timeline).into_iter().find(|(timeline, _)| *timeline == upto.timeline);
+    Some(WalRange { from: fork.map_or(position.lsn, |(_, lsn)| lsn), upto })
+}
+
+/// Corrects the promised positions for their comparison, and returns the members that went on from too early a position.
+///
+/// A restarted Postgres names the end of its last whole record, and a running one the end of the last page that it has received. For the
+/// same bytes, both get the higher position. An unconfirmed timeline that lacks acknowledged WAL counts only up to its fork.
+pub(crate) fn correct(cluster: &ClusterRecord, observed: &Observed, promises: &mut Promises) -> BTreeSet<MemberId> {
+    let positions = Vec::from_iter(promises.values().map(|answer| answer.position));
+    let mut forked_early = BTreeSet::new();
+    for answer in promises.values_mut() {
+        let (member, own) = (answer.incarnation.member, answer.position);
+        if let Some(range) = lacks(cluster, observed, own).filter(|range| range.upto.timeline < own.timeline) {
+            answer.position = Position { timeline: range.upto.timeline, lsn: range.from };
+            forked_early.insert(member);
+        } else if let Some(standby) = standby(cluster, observed, member).filter(|it| it.replayed <= own.lsn) {
+            let is_same =
+                |other: &Position| other.timeline == own.timeline && standby.replay_reaches(*other) == Some(true);
+            answer.position = positions.iter().copied().filter(is_same).fold(own, Position::max);
+        }
+    }
+    forked_early
+}
+
+/// Replaces `best` by an intact candidate with more WAL, if the promises that were enough for `best` may have forgotten some. That
+/// candidate is usually the old leader, whose extra WAL otherwise counts as unacknowledged.
+pub(crate) fn prefer_intact(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    promises: &Promises,
+    best: PromiseAnswer,
+    passed_over: &BTreeSet<MemberId>,
+) -> PromiseAnswer {
+    let is_proven = lacks(cluster, observed, best.position).is_some();
+    let has_more = |answer: &&PromiseAnswer| {
+        let member = answer.incarnation.member;
+        let is_recovered = |other: &Incarnation| {
+            other.member != member && standby(cluster, observed, other.member).is_some_and(|it| it.is_recovered)
+        };
+        let is_doubted = || !passed_over.contains(&member) && promises.keys().any(is_recovered);
+        answer.position > best.position && damage(cluster, observed, member).is_none() && (is_proven || is_doubted())
+    };
+    let more = promises.values().filter(has_more).filter(|_| binding(cluster).is_some());
+    more.max_by_key(|answer| answer.position).copied().unwrap_or(best)
+}
+
+/// The members among `promised` whose positions cover all that they have acknowledged.
+///
+/// After a crash with damaged WAL, a member knows only its marks, which may be a second old. Its promise then counts only when every
+/// member has promised, because no further promise could bring more WAL.
+pub(crate) fn vouching(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    promised: &BTreeSet<Incarnation>,
+) -> BTreeSet<Incarnation> {
+    let has_forgotten = |member| {
+        damage(cluster, observed, member).is_some()
+            && standby(cluster, observed, member).is_none_or(|it| it.is_recovered)
+    };
+    let are_all = cluster.members.values().all(|member| promised.contains(&member.current()));
+    promised.iter().copied().filter(|one| are_all || !has_forgotten(one.member)).collect()
+}
+
+/// How long an election with enough promises waits for further members. It waits only if it would rest on one recovered position.
+/// A member that starts is waited for. An absent host is waited for as long as a restart usually takes.
+pub(crate) fn awaits_second_copy(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    (promises, chosen): (&Promises, PromiseAnswer),
+    (reason, since): (EpochReason, Tick),
+) -> Option<(Tick, Finding)> {
+    let config = binding(cluster).filter(|_| !reason.is_planned() && reason != EpochReason::Undeleted)?;
+    // The election of a later epoch has already asked this question.
+    if cluster.configs.iter().skip(1).any(|later| cluster.is_prefix(later.start, chosen.position)) {
+        return None;
+    }
+    let is_needed = |one: &&Incarnation| {
+        lease::could_elect(cluster, &promises.keys().copied().filter(|other| other != *one).collect()).is_err()
+    };
+    let is_recovered = |one: &&Incarnation| standby(cluster, observed, one.member).is_some_and(|it| it.is_recovered);
+    let doubted = promises.keys().filter(is_recovered).find(is_needed)?;
+    let until = |one: &Incarnation| {
+        let member = cluster.members.get(&one.member).filter(|member| member.current() == *one)?;
+        let until = match observed.fresh(cluster, member.id, policy) {
+            Some(_) if is_starting(cluster, observed, policy, member.id) => since + policy.recovery_patience,
+            Some(_) if health::is_healthy(cluster, observed, policy, member.id) => since + policy.shrink_after,
+            Some(_) => return None,
+            None if observed.locked_out.contains(&member.node) => return None,
+            None => {
+                observed.nodes.get(&member.node).map_or(observed.elected, |it| it.reported_at) + policy.shrink_after
+            }
+        };
+        (observed.now < until).then_some((until, member.name.as_str()))
+    };
+    let others = config.sync_set.members.iter().chain([&config.leader]).filter(|one| !promises.contains_key(one));
+    let (until, awaited) = others.filter_map(until).min()?;
+    let text = format!(
+        "{} has read its position from disk after a restart, so the election waits for {awaited} to confirm that no WAL is missing. \
+         An absent host gets {} s",
+        name(cluster, doubted.member),
+        policy.shrink_after.as_secs()
+    );
+    Some((until, Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)))
+}
+
+/// The finding for an election whose best candidate lacks `range`.
+pub(crate) fn no_intact_copy(cluster: &ClusterRecord, best: MemberId, range: WalRange) -> Finding {
+    let text = format!(
+        "no leader is elected: the WAL {range} may hold acknowledged commits, and no reachable member has an intact copy of it. Bring \
+         back another member, or restore from a backup. To give those commits up, save the member's pg_wal and run `pgstead cluster \
+         failover {} --to {} --accept-loss`",
+        cluster.spec.name,
+        name(cluster, best)
+    );
+    Finding::error(FindingCode::WalDamaged, text).on_cluster(cluster.id)
+}
+
+/// Reports damaged WAL, and acknowledged WAL that only a member's old data has.
+pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for member in cluster.members.values() {
+        let Some(report) = observed.last(cluster, member.id) else { continue };
+        let name = &member.name;
+        let damaged = damage(cluster, observed, member.id).map(|range| {
+            let text = format!(
+                "{name} cannot replay its WAL {range}: its disk is damaged, or older than it was. Check that disk"
+            );
+            Finding::error(FindingCode::WalDamaged, text)
+        });
+        let kept = report.lost.map(|lost| lost.range);
+        let lost = report.marks.and_then(|marks| marks.lost_in(cluster)).or(kept).map(|range| {
+            let text = format!(
+                "acknowledged commits may be lost: the cluster lacks the WAL {range}, which {name} had. Another member had forgotten \
+                 it when the leader was elected. The old data of {name} is kept, so that you can copy the rows from it"
+            );
+            Finding::error(FindingCode::CommitsLost, text)
+        });
+        let about = |finding: Finding| finding.on_cluster(cluster.id).on_member(member.id).on_node(member.node);
+        findings.extend(damaged.into_iter().chain(lost).map(about));
+    }
+    findings
+}

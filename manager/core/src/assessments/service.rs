@@ -1,0 +1,123 @@
+//! Judges the members' test logins and flush times. A symptom that the standbys share is no reason to change the leader.
+
+use super::promises::could_promise;
+use crate::observed::{Observed, Presence, witnesses};
+use crate::quorum::electable;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::report::PostgresSeen;
+use pgstead_types::report::service::{Logins, SLOW_FLUSH, STALLED_FLUSH, ServiceSeen};
+use pgstead_types::{Finding, FindingCode, MemberId, Trouble};
+
+pub(crate) fn of<'a>(
+    cluster: &ClusterRecord,
+    observed: &'a Observed,
+    policy: &Policy,
+    member: MemberId,
+) -> Option<&'a ServiceSeen> {
+    observed.fresh(cluster, member, policy).map(|report| &report.service)
+}
+
+/// Whether a member with these results would make a bad leader.
+pub(crate) fn is_poor(service: &ServiceSeen) -> bool {
+    service.logins_fail() || service.flushes_slower_than(STALLED_FLUSH)
+}
+
+/// Why a leader that may still run cannot be expected to write a checkpoint and stop cleanly.
+pub(crate) fn why_sick(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> Option<&'static str> {
+    let Some(report) = observed.fresh(cluster, leader, policy) else {
+        // Without a standby that hears its Postgres, the leader is lost, and a failover follows.
+        let node = cluster.members.get(&leader)?.node;
+        let heard = observed.nodes.get(&node).map_or(observed.elected, |seen| seen.reported_at);
+        let is_away = matches!(observed.presence(node, policy), Presence::Gone | Presence::Silent { .. })
+            && observed.now.since(heard) >= policy.report_patience;
+        return (is_away && witnesses(cluster, observed, policy, leader).connected > 0)
+            .then_some("its daemon does not report");
+    };
+    match &report.postgres {
+        PostgresSeen::Unresponsive { .. } => Some("its Postgres does not answer"),
+        PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Standby(_) => None,
+        PostgresSeen::Primary(_) if report.service.logins_fail() || report.service.logins_wait_for_lock() => {
+            Some("its logins fail")
+        }
+        PostgresSeen::Primary(_) => (report.service.flushes_slower_than(STALLED_FLUSH)
+            || report.troubles.iter().any(|trouble| matches!(trouble, Trouble::Unwritable { .. })))
+        .then_some("its disk is slow or takes no writes"),
+    }
+}
+
+/// Whether the standbys can fence the leader and elect a successor with all its commits.
+pub(crate) fn can_do_without(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, leader: MemberId) -> bool {
+    let mut others = could_promise(cluster, observed, policy);
+    others.retain(|one| one.member != leader);
+    electable(&cluster.configs, &others).is_ok()
+}
+
+fn about(cluster: &ClusterRecord, member: &MemberRecord, finding: Finding) -> Finding {
+    finding.on_cluster(cluster.id).on_member(member.id).on_node(member.node)
+}
+
+/// The finding for a leader whose logins wait for a lock.
+pub(crate) fn lock_finding(cluster: &ClusterRecord, leader: &MemberRecord, service: &ServiceSeen) -> Option<Finding> {
+    let Some(Logins::WaitForLock { holder }) = &service.logins else { return None };
+    let text = format!(
+        "new clients of {} wait for a lock on a catalog{}. Open sessions go on, and no failover follows. Let that transaction end, or \
+         terminate its backend with `kill PID` on the host",
+        leader.name,
+        holder.as_ref().map_or_else(String::new, |holder| format!(": {holder}")),
+    );
+    Some(about(cluster, leader, Finding::error(FindingCode::LoginsWait, text)))
+}
+
+pub(crate) fn slow_finding(cluster: &ClusterRecord, member: &MemberRecord, service: &ServiceSeen) -> Option<Finding> {
+    let flush = service.flush().filter(|flush| *flush >= SLOW_FLUSH)?;
+    let text = format!(
+        "the disk of {} takes about {} ms to flush; expected less than {} ms. Commits that need this member take at least that long",
+        member.name,
+        flush.as_millis(),
+        SLOW_FLUSH.as_millis()
+    );
+    Some(about(cluster, member, Finding::warning(FindingCode::SlowDisk, text)))
+}
+
+pub(crate) fn standby_finding(
+    cluster: &ClusterRecord,
+    standby: &MemberRecord,
+    service: &ServiceSeen,
+) -> Option<Finding> {
+    let why = match service.logins.as_ref()? {
+        Logins::Refused { why, .. } => why,
+        Logins::Hang => "they get no answer",
+        Logins::Work | Logins::ReadOnly | Logins::WaitForLock { .. } => return None,
+    };
+    let text = format!(
+        "logins to {0} fail: {why}. Try `pgstead member restart {0}`, and then `pgstead member rebuild {0}`",
+        standby.name
+    );
+    Some(about(cluster, standby, Finding::warning(FindingCode::StandbyLoginFails, text)))
+}
+
+/// The findings of a cluster whose leader runs. The leader's own node reports its failing logins.
+pub(crate) fn findings(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> Vec<Finding> {
+    let leader_works = of(cluster, observed, policy, leader).is_some_and(ServiceSeen::logins_work);
+    let mut findings = Vec::new();
+    for member in cluster.members.values() {
+        let Some(service) = of(cluster, observed, policy, member.id) else { continue };
+        findings.extend(slow_finding(cluster, member, service));
+        findings.extend(match member.id == leader {
+            true => lock_finding(cluster, member, service),
+            false => standby_finding(cluster, member, service).filter(|_| leader_works),
+        });
+    }
+    findings
+}

@@ -1,0 +1,139 @@
+//! Leaves a leader that runs, but refuses logins or has a slow disk, if a standby does better
+//! (`docs/decisions/0164-healthy-means-a-new-client-can-commit.md`).
+
+use super::switchover_check::{Overrule, check_switchover, closest_standby};
+use super::{change_leader, new_epoch};
+use crate::assessments::{health, lease, pause, service};
+use crate::memory::Memory;
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Switchover};
+use pgstead_types::report::service::{Logins, SLOW_FLUSH};
+use pgstead_types::report::{MemberReport, PrimarySeen};
+use pgstead_types::{Finding, FindingCode, MemberId, OperationId};
+
+/// A standby's disk must be this many times faster than the leader's to be worth a switchover.
+const FASTER_MIN: u32 = 10;
+
+/// Carries out a switchover from a sick leader without its help. The standbys' promises fence it, as in a failover. A leader that
+/// commits alone must send its WAL first, so it is only spared the checkpoint.
+pub(super) fn hurry_switchover(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    switchover: &Switchover,
+) -> Option<Plan> {
+    let Switchover { from, to, epoch, draining, .. } = *switchover;
+    if epoch != cluster.epoch || draining || from == to || cluster.is_sealing() {
+        return None;
+    }
+    service::why_sick(cluster, observed, policy, from)?;
+    if !service::can_do_without(cluster, observed, policy, from) {
+        let is_reachable = observed.fresh(cluster, from, policy).is_some();
+        return is_reachable.then(|| Plan::change(ClusterChange::DrainLeader));
+    }
+    let reason = if switchover.for_restart { EpochReason::Restart } else { EpochReason::Switchover };
+    Some(new_epoch::begin(cluster, observed, policy, reason, Some(to)))
+}
+
+/// Replaces a leader whose logins fail, if they work on a standby. Without any standby, it is restarted.
+pub(super) fn replace_refusing(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    (leader, primary): (MemberId, &PrimarySeen),
+) -> Plan {
+    let Some(own) = service::of(cluster, observed, policy, leader) else { return Plan::default() };
+    if own.logins_work() {
+        memory.service.left_for_logins = None;
+    }
+    if !own.logins_fail() {
+        memory.service.refusing = None;
+        return Plan::default();
+    }
+    let earlier = memory.service.refusing.filter(|(epoch, ..)| *epoch == cluster.epoch);
+    let (_, since, flushed) =
+        *memory.service.refusing.insert(earlier.unwrap_or((cluster.epoch, observed.now, primary.flushed)));
+    let is_general = matches!(own.logins, Some(Logins::Refused { is_general: true, .. }));
+    let patience = if own.logins == Some(Logins::Hang) { policy.hung_patience } else { policy.refusal_patience };
+    let until = since.max(observed.since) + patience;
+    if observed.now < until {
+        return Plan::default().until(until);
+    }
+    let others = cluster.members.keys().filter(|member| **member != leader && !cluster.is_stopped(**member));
+    let others = Vec::from_iter(others.filter_map(|member| observed.fresh(cluster, *member, policy)));
+    // A standby that has not replayed the cause yet proves nothing.
+    let does_better = |report: &&MemberReport| {
+        report.service.logins_work()
+            && report.as_standby().is_some_and(|standby| standby.replayed >= flushed)
+            && health::is_healthy(cluster, observed, policy, report.member)
+            && !cluster.is_barred(report.member)
+    };
+    let helps = match others.is_empty() {
+        true => is_general,
+        // A failover could lose commits of an asynchronous cluster.
+        false => others.iter().any(does_better) && !lease::is_asynchronous(cluster),
+    };
+    // If the last leader was left for this reason and its successor has never done better, the cause goes along with the leader.
+    let was_in_vain = memory.service.left_for_logins.is_some_and(|epoch| epoch < cluster.epoch);
+    if !helps || was_in_vain || pause::kept_leader(cluster, observed).is_some() {
+        return Plan::default();
+    }
+    let name = cluster.members.get(&leader).map_or("?", |member| member.name.as_str());
+    let text = format!("leader {name} is stopped, because its logins fail");
+    let finding = Finding::error(FindingCode::LeaderUnwell, text).on_cluster(cluster.id).on_member(leader);
+    let plan = change_leader::after_loss(cluster, observed, policy, memory, leader, EpochReason::PostgresHung, finding);
+    if plan.change.is_some() {
+        memory.service.left_for_logins = Some(cluster.epoch);
+    }
+    plan
+}
+
+/// Switches over from a leader whose disk has long been far slower than a standby's.
+pub(super) fn leave_slow_disk(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    leader: MemberId,
+) -> Plan {
+    let flush_of = |member| service::of(cluster, observed, policy, member)?.flush();
+    let own = flush_of(leader).filter(|own| *own >= SLOW_FLUSH);
+    let is_far_better = |member: &MemberId| {
+        own.zip(flush_of(*member)).is_some_and(|(own, other)| other < SLOW_FLUSH && other * FASTER_MIN <= own)
+    };
+    if !cluster.members.keys().any(is_far_better) {
+        memory.service.slow = None;
+        return Plan::default();
+    }
+    let earlier = memory.service.slow.filter(|(epoch, _)| *epoch == cluster.epoch);
+    let (_, since) = *memory.service.slow.insert(earlier.unwrap_or((cluster.epoch, observed.now)));
+    // A request that was not recorded may be repeated. Only one that has led to a new epoch counts for the pause.
+    let last = memory.service.left_for_disk.filter(|(epoch, _)| *epoch < cluster.epoch);
+    let again = memory.service.left_for_disk.filter(|(epoch, _)| *epoch == cluster.epoch);
+    let until = [
+        Some(since + policy.slow_patience),
+        last.map(|(_, at)| at + policy.slow_pause),
+        again.map(|(_, at)| at + policy.slow_patience),
+    ];
+    if let Some(until) = until.into_iter().flatten().max().filter(|until| observed.now < *until) {
+        return Plan::default().until(until);
+    }
+    let is_ready = |to: &MemberId| {
+        is_far_better(to) && check_switchover(cluster, observed, policy, Some(*to)).is_clear(Overrule::Nothing)
+    };
+    let mut targets = closest_standby(cluster, observed, policy).into_iter().chain(cluster.members.keys().copied());
+    let may_leave = cluster.may_act_unasked() && service::can_do_without(cluster, observed, policy, leader);
+    let Some(to) = targets.find(is_ready).filter(|_| may_leave) else { return Plan::default() };
+    memory.service.left_for_disk = Some((cluster.epoch, observed.now));
+    Plan::change(ClusterChange::RequestSwitchover { operation: operation_id(cluster, observed), to })
+}
+
+/// An id that sorts by time like any other. The controller has no randomness, so the rest comes from the cluster's id.
+fn operation_id(cluster: &ClusterRecord, observed: &Observed) -> OperationId {
+    const TIME_SHIFT: u32 = 80;
+    let time = u128::try_from(observed.wall.0).unwrap_or_default() << TIME_SHIFT;
+    OperationId::from_u128(time | (cluster.id.as_uuid().as_u128() % (1 << TIME_SHIFT)))
+}
