@@ -7,6 +7,7 @@
 //! the same code.
 
 mod append_stream;
+mod forked_log;
 mod hand_on;
 mod leadership;
 mod membership;

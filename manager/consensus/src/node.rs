@@ -21,6 +21,7 @@ use openraft::{AsyncRuntime, Instant, LinearizerOption};
 use pgstead_types::record::{Applied, Command, Record, Refusal};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -66,6 +67,7 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     pub transport: Arc<dyn Transport>,
     pub running: Mutex<Arc<RunningRaft<R>>>,
     pub published: Arc<Published<R>>,
+    pub is_forked: AtomicBool,
     assembly: Assembly,
     /// When a leader last said something that this node took.
     leader_heard: Mutex<Option<R::Instant>>,
@@ -93,6 +95,7 @@ impl<R: AsyncRuntime> Consensus<R> {
             transport,
             running: Mutex::new(Arc::new(running)),
             published,
+            is_forked: AtomicBool::new(false),
             assembly: Assembly::default(),
             leader_heard: Mutex::new(None),
         };
@@ -232,6 +235,9 @@ impl<R: AsyncRuntime> Consensus<R> {
         }
         if matches!(rpc.call, RaftCall::TransferLeader { to, .. } if to == self.inner.node) && !running.may_stand() {
             return refused("this node has not caught up with the log".into());
+        }
+        if let Some(why) = self.stop_if_forked(&running, &rpc.call) {
+            return refused(why);
         }
         let denies_vote = match rpc.call {
             // The erased log may have had committed entries that the candidate lacks.

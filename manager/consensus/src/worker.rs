@@ -58,7 +58,12 @@ impl<R: AsyncRuntime> Consensus<R> {
 }
 
 /// Writes a new file, because redb leaves deleted values in its free pages.
-fn replace_store(file: &Path, node: NodeId, deployment: DeploymentId, released_at: LogPosition) -> io::Result<bool> {
+pub(crate) fn replace_store(
+    file: &Path,
+    node: NodeId,
+    deployment: DeploymentId,
+    released_at: LogPosition,
+) -> io::Result<bool> {
     let (old, held) = Disk::open(StoreAt::File(file.to_path_buf()), node, deployment)?;
     let last_entry = held.entries.last_key_value().map(|(_, entry)| entry.at);
     let end = last_entry.max(held.purged).max(held.snapshot.and_then(|snapshot| snapshot.last)).max(held.erased);

@@ -11,10 +11,11 @@ pub use prepare_host::{bind_port, lock};
 use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::mesh::Mesh;
+use crate::network::peers::Peers;
 use crate::network::reachability::Reachability;
 use crate::tasks;
 use crate::workers::subscription::ExcerptTask;
-use anyhow::bail;
+use anyhow::{Context, bail};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use prepare_host::LocalHost;
 use start_services::Services;
@@ -45,6 +46,10 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     if consensus.record().removed_nodes.contains(&me) || peers.keys().is_removed(me) {
         mesh.remove_device().await;
         bail!(Removed);
+    }
+    if let Err(why) = check_not_cloned(&host, &consensus, &peers).await {
+        consensus.stop().await;
+        return Err(why);
     }
     let reachability = Reachability::default();
     let (stopping, stop) = watch::channel(false);
@@ -86,6 +91,9 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         mesh.remove_device().await;
     }
     consensus.stop().await;
+    consensus
+        .discard_log_if_forked(&host.layout.raft_store())
+        .context("cannot discard this node's copy of the record")?;
     if shuts_down {
         instances.stop_all(POSTGRES_STOP_TIME).await;
         tracing::info!("the daemon, its Postgres and its gateway have stopped, because the host shuts down");
@@ -93,6 +101,25 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         tracing::info!("the daemon has stopped; its Postgres, guards and gateway keep running");
     }
     outcome
+}
+
+/// Refuses to start at a new address while this node's daemon answers at the recorded one. Two hosts would then report, vote and run
+/// members under one identity. This daemon does not serve requests yet, so it cannot be the one that answers.
+async fn check_not_cloned(host: &LocalHost, consensus: &Consensus<TokioRuntime>, peers: &Peers) -> anyhow::Result<()> {
+    let (record, config) = (consensus.record(), &host.config);
+    let moved =
+        record.nodes.get(&host.identity.node).filter(|held| (&held.host, held.port) != (&config.host, config.port));
+    match moved {
+        Some(held) if peers.answers(&held.into()).await => bail!(
+            "node {} already runs at {}:{}, so {} is a copy of its data directory. Two hosts cannot be one node. To move the node, \
+             stop its daemon there first. To add this host, empty its data_dir and its pools, and run `pgstead node join`",
+            held.name,
+            held.host,
+            held.port,
+            config.data_dir.display()
+        ),
+        _ => Ok(()),
+    }
 }
 
 fn announce_ready(host: &LocalHost) {

@@ -255,6 +255,34 @@ async fn a_deposed_leader_records_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_entries_a_restored_voter_has_forgotten_gets_the_record_of_the_others() {
+    let mut world = World::of_three().await;
+    world.stop(3).await;
+    let snapshot = std::fs::read(world.path(3)).unwrap();
+    world.start(3).await;
+    world.stop(2).await;
+    for n in 1..=3 {
+        world.node(1).propose(token(n), LIMIT).await.unwrap().unwrap();
+    }
+    world.stop(1).await;
+    world.stop(3).await;
+    std::fs::write(world.path(3), snapshot).unwrap();
+    world.start(2).await;
+    world.start(3).await;
+    let leader = world.leader(Some(id(1))).await;
+    let revision = leader.propose(token(4), LIMIT).await.unwrap().unwrap().revision;
+
+    world.start(1).await;
+    let forked = world.node(1);
+    assert!(within("the stop", forked.stopped()).await.contains("restored from a snapshot"));
+    world.stop(1).await;
+    forked.discard_log_if_forked(&world.path(1)).unwrap();
+    assert!(world.path(1).with_extension("forked").exists());
+    world.start(1).await;
+    assert_eq!(catches_up(&world.node(1), revision).await, leader.record());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
     let world = World::of_three().await;
     world.wire.cut(id(2));
