@@ -6,7 +6,7 @@ use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::spec::ClusterSpec;
 
 /// Returns the loopback address that a node gets in these tests. No other process listens there.
-fn new_address(number: usize) -> String {
+pub fn new_address(number: usize) -> String {
     format!("127.0.{}.1", 40 + number)
 }
 

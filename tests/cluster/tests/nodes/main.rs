@@ -53,6 +53,7 @@ mod runtimes;
 mod scaling;
 mod sessions;
 mod settings;
+mod sick_hosts;
 mod status;
 mod storage_pools;
 mod support;
