@@ -7,6 +7,7 @@ use pgstead_api::Code;
 use pgstead_api::client::ClientError;
 use pgstead_api::view::Phase;
 use pgstead_cluster_tests::{Testbed, until};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +23,8 @@ pub struct CrashingDaemons<'a> {
     operation: Operation,
     nodes: Vec<usize>,
     points: Vec<String>,
-    deaths: usize,
+    /// The exits of each node's daemon.
+    deaths: BTreeMap<usize, usize>,
 }
 
 impl<'a> CrashingDaemons<'a> {
@@ -46,7 +48,8 @@ impl<'a> CrashingDaemons<'a> {
 
     /// Starts the daemons of `nodes` so that they abort at the steps of `operation`. Does not wait until the controller reaches them.
     pub fn begin_with(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
-        let mut daemons = Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: 0 };
+        let mut daemons =
+            Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: BTreeMap::new() };
         nodes.iter().try_for_each(|number| daemons.add(*number))?;
         Ok(daemons)
     }
@@ -82,7 +85,7 @@ impl<'a> CrashingDaemons<'a> {
             let marks = self.all_marks().map_err(|error| format!("{error:#}"))?;
             let missing: Vec<&String> = self.points.iter().filter(|point| !marks.contains(point)).collect();
             let state = settled(self.bed).await;
-            let (asked, seen) = (marks.len(), self.deaths);
+            let (asked, seen) = (marks.len(), self.deaths.values().sum::<usize>());
             match state {
                 // A daemon writes a marker file when it aborts at a kill point. More exits than marker files mean that a daemon crashed,
                 // which is a bug.
@@ -106,7 +109,7 @@ impl<'a> CrashingDaemons<'a> {
         });
         let outcome = outcome.await;
         if let Err((passed, seen)) = outcome {
-            bail!("after {passed:?} and {} deaths: {seen}\n{}", self.deaths, self.bed.describe().await);
+            bail!("after {passed:?} and the deaths {:?}: {seen}\n{}", self.deaths, self.bed.describe().await);
         }
         for number in &self.nodes {
             self.bed.kill_daemon(*number)?;
@@ -122,6 +125,10 @@ impl<'a> CrashingDaemons<'a> {
         let leader = self.bed.leader_node("app").await?;
         self.restart_dead()?;
         self.bed.kill_node(leader)?;
+        // Its daemon may have reached a kill point just before, and that exit would never be seen.
+        let asked = self.marks(leader)?.len();
+        let seen = self.deaths.entry(leader).or_default();
+        *seen = asked.max(*seen);
         self.nodes.retain(|number| *number != leader);
         let replaced = self.until_another_leads(leader).await;
         self.nodes.push(leader);
@@ -197,7 +204,7 @@ impl<'a> CrashingDaemons<'a> {
     pub fn restart_dead(&mut self) -> anyhow::Result<()> {
         for number in self.nodes.clone() {
             if !self.bed.daemon_runs(number) {
-                self.deaths += 1;
+                *self.deaths.entry(number).or_default() += 1;
                 self.start(number)?;
             }
         }
