@@ -236,7 +236,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         if matches!(rpc.call, RaftCall::TransferLeader { to, .. } if to == self.inner.node) && !running.may_stand() {
             return refused("this node has not caught up with the log".into());
         }
-        if let Some(why) = self.stop_if_forked(&running, &rpc.call) {
+        if let Some(why) = self.stop_if_forked(&running, &rpc.call).await {
             return refused(why);
         }
         let denies_vote = match rpc.call {

@@ -3,7 +3,7 @@
 use crate::node::Consensus;
 use crate::running_raft::{OpenOptions, RunningRaft};
 use crate::store::disk::{Disk, Write};
-use crate::store::envelope::LogPosition;
+use crate::store::envelope::{Ballot, LogPosition};
 use crate::store::{StoreAt, chain};
 use openraft::AsyncRuntime;
 use pgstead_types::record::Record;
@@ -75,7 +75,9 @@ pub(crate) fn replace_store(
         fs::remove_file(&temporary)?;
     }
     let (new, _) = Disk::open(StoreAt::File(temporary.clone()), node, deployment)?;
-    let kept = [held.ballot.map(Write::Ballot), end.map(Write::Erased), old.recovery().map(Write::Recovery)];
+    // The vote stays, but whoever has won its term may lead this node.
+    let ballot = held.ballot.map(|ballot| Ballot { granted_by_quorum: false, ..ballot });
+    let kept = [ballot.map(Write::Ballot), end.map(Write::Erased), old.recovery().map(Write::Recovery)];
     new.write(kept.iter().flatten())?;
     drop((old, new));
     // Opening the store syncs the directory, before the node can vote again.

@@ -283,6 +283,32 @@ async fn a_node_whose_entries_a_restored_voter_has_forgotten_gets_the_record_of_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_second_leader_of_one_term_stops_only_a_node_that_has_no_leader() {
+    let mut world = World::of_three().await;
+    catches_up(&world.node(3), world.node(1).propose(token(1), LIMIT).await.unwrap().unwrap().revision).await;
+    let term = world.node(1).leadership().term;
+    let is_stopped_by = async |node: Node, from| {
+        let ballot = Ballot { term, node: id(from), granted_by_quorum: true };
+        let call = RaftCall::Append {
+            ballot,
+            previous: None,
+            entries: Vec::new(),
+            committed: None,
+            leader_has_flushed: false,
+        };
+        let rpc = RaftRpc { deployment: support::DEPLOYMENT, recovery: None, from: id(from), to: node.node(), call };
+        matches!(node.handle(rpc).await, RaftReply::Refused { why } if why.contains("restored from a snapshot"))
+    };
+    assert!(!is_stopped_by(world.node(1), 2).await);
+    world.wire.cut(id(3));
+    for (from, is_second) in [(1, false), (2, true)] {
+        world.stop(3).await;
+        world.start(3).await;
+        assert_eq!(is_stopped_by(world.node(3), from).await, is_second);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
     let world = World::of_three().await;
     world.wire.cut(id(2));
