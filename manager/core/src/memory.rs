@@ -85,6 +85,8 @@ pub(crate) struct HealthySince {
 pub(crate) struct ServiceMemory {
     /// Since when the logins of this epoch's leader have failed, and its flush LSN at that time.
     pub(crate) refusing: Option<(Epoch, Tick, Lsn)>,
+    /// A standby that has replayed as far, and since when its logins have worked nevertheless.
+    pub(crate) better: Option<(MemberId, Tick)>,
     /// The epoch that was ended for failing logins, until a leader's logins work again.
     pub(crate) left_for_logins: Option<Epoch>,
     /// Since when the disk of this epoch's leader has been far slower than a standby's.

@@ -1,3 +1,5 @@
+//! Tests of a member's marks, and of the damage that they reveal.
+
 use super::*;
 use crate::decide::tests::{A, B, C, at, incarnation, leads, record, seen, standby, step, streams_from_a};
 use pgstead_types::Step;

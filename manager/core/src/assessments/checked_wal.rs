@@ -150,7 +150,9 @@ pub(crate) fn awaits_second_copy(
             Some(_) => return None,
             None if observed.locked_out.contains(&member.node) => return None,
             None => {
-                observed.nodes.get(&member.node).map_or(observed.elected, |it| it.reported_at) + policy.shrink_after
+                // A node may also report without this member.
+                let heard = observed.nodes.get(&member.node).map_or(observed.elected, |it| it.reported_at);
+                heard.min(since) + policy.shrink_after
             }
         };
         (observed.now < until).then_some((until, member.name.as_str()))
@@ -202,4 +204,45 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
         findings.extend(damaged.into_iter().chain(lost).map(about));
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::observed::testing::*;
+    use pgstead_types::record::{ClusterChange, EpochReason};
+    use std::time::Duration;
+
+    /// Both standbys have promised after a restart of their hosts, and the leader's last report is lost.
+    fn restarted() -> World {
+        let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).electing(EpochReason::NodeLost, None);
+        ["b", "c"].into_iter().fold(world.down("a", None), |world, name| {
+            world.promised(name, 2, at(2, END)).on_standby(name, |standby| standby.is_recovered = true)
+        })
+    }
+
+    fn chosen(world: &mut World) -> Option<pgstead_types::MemberId> {
+        match world.decide().change {
+            Some(ClusterChange::Choose { leader, .. }) => Some(leader.member),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn an_old_leader_with_more_wal_wins_only_against_recovered_positions() {
+        let with_leader = || restarted().promised("a", 2, at(2, END + 8));
+        assert_eq!(chosen(&mut with_leader()), Some(member("a")));
+        let trusted = |world: World, name| world.on_standby(name, |standby| standby.is_recovered = false);
+        let other = chosen(&mut ["b", "c"].into_iter().fold(with_leader(), trusted));
+        assert!(other.is_some_and(|other| other != member("a")));
+    }
+
+    #[test]
+    fn the_wait_for_a_member_ends_although_its_node_keeps_reporting_without_it() {
+        let mut world = restarted();
+        world.observed.nodes.get_mut(&node("a")).unwrap().report.members.clear();
+        assert_eq!(chosen(&mut world), None);
+        let mut world = world.later(Duration::from_secs(29));
+        assert_eq!(chosen(&mut world), None);
+        assert!(chosen(&mut world.later(Duration::from_secs(1))).is_some());
+    }
 }

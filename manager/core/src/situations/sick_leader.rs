@@ -15,6 +15,8 @@ use pgstead_types::{Finding, FindingCode, MemberId, OperationId};
 
 /// A standby's disk must be this many times faster than the leader's to be worth a switchover.
 const FASTER_MIN: u32 = 10;
+/// The logins of a microVM are tested this many times less often.
+const VM_TESTS_RARER: u32 = 5;
 
 /// Carries out a switchover from a sick leader without its help. The standbys' promises fence it, as in a failover. A leader that
 /// commits alone must send its WAL first, so it is only spared the checkpoint.
@@ -58,10 +60,6 @@ pub(super) fn replace_refusing(
         *memory.service.refusing.insert(earlier.unwrap_or((cluster.epoch, observed.now, primary.flushed)));
     let is_general = matches!(own.logins, Some(Logins::Refused { is_general: true, .. }));
     let patience = if own.logins == Some(Logins::Hang) { policy.hung_patience } else { policy.refusal_patience };
-    let until = since.max(observed.since) + patience;
-    if observed.now < until {
-        return Plan::default().until(until);
-    }
     let others = cluster.members.keys().filter(|member| **member != leader && !cluster.is_stopped(**member));
     let others = Vec::from_iter(others.filter_map(|member| observed.fresh(cluster, *member, policy)));
     // A standby that has not replayed the cause yet proves nothing.
@@ -71,10 +69,19 @@ pub(super) fn replace_refusing(
             && health::is_healthy(cluster, observed, policy, report.member)
             && !cluster.is_barred(report.member)
     };
+    let better = Vec::from_iter(others.iter().copied().filter(does_better).map(|report| report.member));
+    let known = memory.service.better.filter(|(member, _)| earlier.is_some() && better.contains(member));
+    memory.service.better = known.or(better.first().map(|member| (*member, observed.now)));
+    // That standby's result may be from before it replayed the cause, so it must last until its next test.
+    let retest = policy.refusal_patience * if cluster.spec.is_in_vm() { VM_TESTS_RARER } else { 1 };
+    let until = (since.max(observed.since) + patience).max(memory.service.better.map_or(since, |(_, at)| at + retest));
+    if observed.now < until {
+        return Plan::default().until(until);
+    }
     let helps = match others.is_empty() {
         true => is_general,
         // A failover could lose commits of an asynchronous cluster.
-        false => others.iter().any(does_better) && !lease::is_asynchronous(cluster),
+        false => !better.is_empty() && !lease::is_asynchronous(cluster),
     };
     // If the last leader was left for this reason and its successor has never done better, the cause goes along with the leader.
     let was_in_vain = memory.service.left_for_logins.is_some_and(|epoch| epoch < cluster.epoch);
@@ -136,4 +143,25 @@ fn operation_id(cluster: &ClusterRecord, observed: &Observed) -> OperationId {
     const TIME_SHIFT: u32 = 80;
     let time = u128::try_from(observed.wall.0).unwrap_or_default() << TIME_SHIFT;
     OperationId::from_u128(time | (cluster.id.as_uuid().as_u128() % (1 << TIME_SHIFT)))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::observed::testing::*;
+    use pgstead_types::Lsn;
+    use pgstead_types::report::service::Logins;
+    use std::time::Duration;
+
+    #[test]
+    fn a_standby_proves_that_its_logins_work_only_a_test_after_it_has_caught_up() {
+        let refused = Logins::Refused { why: "no such database".into(), is_general: false };
+        let mut world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+        world = world.report("a", |report| report.service.logins = Some(refused));
+        world = world.report("b", |report| report.service.logins = Some(Logins::Work));
+        world = world.on_standby("b", |standby| standby.replayed = Lsn(END - 1));
+        assert_eq!(world.decide().change, None);
+        world = world.later(Duration::from_secs(10)).on_standby("b", |standby| standby.replayed = Lsn(END));
+        assert_eq!(world.decide().change, None);
+        assert!(world.later(Duration::from_secs(4)).decide().change.is_some());
+    }
 }

@@ -10,7 +10,7 @@ use pgstead_types::report::MemberReport;
 use pgstead_types::report::wal_marks::WalMarks;
 use pgstead_types::{MemberId, Tick};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub struct MarksFile {
 }
 
 impl MarksFile {
-    pub fn open(dir: &Path, member: MemberId) -> Self {
+    pub fn load(dir: &Path, member: MemberId) -> Self {
         let path = dir.join(format!("{member}.marks"));
         let saved = files::read_json::<Option<WalMarks>>(&path).ok().flatten().flatten();
         Self { watch: WalWatch::found(saved), path, saved, saving: Periodic::default() }
@@ -57,7 +57,10 @@ impl MarksFile {
 
 fn save(path: &Path, marks: Option<WalMarks>) -> io::Result<()> {
     let text = format!("{:FILE_BYTES$}", serde_json::to_string(&marks)?);
-    let file = std::fs::OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    let file = match pgstead_nofollow::open_to_write(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => pgstead_nofollow::create_new(path)?,
+        opened => opened?,
+    };
     file.write_all_at(text.as_bytes(), 0)?;
     file.sync_data()
 }

@@ -143,7 +143,7 @@ async fn task(
         reload_after: None,
         refused_sessions: None,
         watch: Default::default(),
-        marks: MarksFile::open(&context.layout.members(), member.id),
+        marks: MarksFile::load(&context.layout.members(), member.id),
         background: Background::new(&notes),
         removal: Default::default(),
         last_step: None,

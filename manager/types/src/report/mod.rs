@@ -8,6 +8,7 @@ pub mod service;
 pub mod sessions;
 pub mod storage;
 pub mod update;
+mod wal_evidence;
 pub mod wal_marks;
 
 use crate::backups::BackupsSeen;
@@ -349,7 +350,7 @@ pub struct StandbySeen {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<Replay>,
     /// The position was read from disk after a start, and the node has not seen the member stream or lead. A disk that is damaged, or
-    /// was restored from a snapshot, then gives too low a position.
+    /// was restored from a snapshot, then gives too low a position. With known damage, it says that the marks may be too low too.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_recovered: bool,
     /// A later timeline of which the standby has the history file but no WAL. Until it is restarted without that file, the standby can

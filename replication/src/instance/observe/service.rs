@@ -32,6 +32,8 @@ const LOCK_HOLDER: &str = "SELECT format('%s %s it on %s', coalesce('the backend
 const FLUSH_UNDER_WAY: &str = "SELECT pg_current_wal_flush_lsn()::text WHERE NOT pg_is_in_recovery() AND EXISTS \
     (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync'))";
 const FLUSH_ASKED_EVERY: Duration = Duration::from_millis(250);
+/// Another check may hang on the same disk. The kept connection is then missing until the next probe.
+const UNANSWERED_MAX: u32 = 12;
 
 impl Instance {
     /// Logs in to `database` as the superuser, with the settings that applications get there. `last` is the previous result.
@@ -111,13 +113,17 @@ impl Instance {
         let ask = async || {
             // A new login could wait for a lock, and would then keep a connection slot.
             self.lock_kept().await.as_ref()?;
-            self.query_periodically("look for a flush", &[FLUSH_UNDER_WAY], BRIEF_QUERY_TIME_MAX).await.ok()?.pop()?
+            let answer = self.query_periodically("look for a flush", &[FLUSH_UNDER_WAY], BRIEF_QUERY_TIME_MAX).await;
+            Some(answer.ok()?.pop().flatten())
         };
-        let Some(flushed) = ask().await else { return };
-        loop {
+        let Some(Some(flushed)) = ask().await else { return };
+        let mut unanswered = 0;
+        while unanswered < UNANSWERED_MAX {
             tokio::time::sleep(FLUSH_ASKED_EVERY).await;
-            if ask().await.as_ref() != Some(&flushed) {
-                return;
+            match ask().await {
+                Some(Some(now)) if now == flushed => unanswered = 0,
+                Some(_) => return,
+                None => unanswered += 1,
             }
         }
     }

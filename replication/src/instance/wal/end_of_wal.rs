@@ -139,7 +139,7 @@ impl Instance {
                 };
                 let mut end = from;
                 let readable = loop {
-                    match reader.next(end)? {
+                    match if end == control.checkpoint { reader.at(end)? } else { reader.next(end)? } {
                         Next::Record { end: next } if next.0 - from.0 > SCAN_BYTES_MAX => break (next, None),
                         Next::Record { end: next } => end = next,
                         Next::End { readable } => break (end, Some(readable)),

@@ -9,7 +9,8 @@ use std::path::Path;
 
 const RECORD_HEADER_BYTES: usize = 24;
 const RECORD_BYTES_MAX: u64 = 1 << 30;
-/// The offsets of `xl_info`, `xl_rmid` and `xl_crc` in a record's header.
+/// The offsets of `xl_prev`, `xl_info`, `xl_rmid` and `xl_crc` in a record's header.
+const PREVIOUS_AT: usize = 8;
 const INFO_AT: usize = 16;
 const MANAGER_AT: usize = 17;
 const CHECKSUM_AT: usize = 20;
@@ -81,8 +82,28 @@ impl<'a> RecordReader<'a> {
         Ok(self.page.as_ref().map(|(_, page)| &**page))
     }
 
-    /// `after` is the end of a record, or the start of one.
+    /// `after` is the end of a record. A WAL receiver writes only what it gets, so the rest of a page may hold records of a recycled
+    /// segment. Their checksums are right, but they point back by more than a segment, to a record that does not end here.
     pub(super) fn next(&mut self, after: Lsn) -> io::Result<Next> {
+        let mut header = Vec::new();
+        let next = self.read(after, &mut header)?;
+        // No commit fits in the few bytes before this field.
+        let Some(previous) = (header.len() >= INFO_AT).then(|| Lsn(u64::from_ne_bytes(field(&header, PREVIOUS_AT))))
+        else {
+            return Ok(next);
+        };
+        let follows = previous < after
+            && (after.0 - previous.0 < self.segment_bytes || self.at(previous)? == Next::Record { end: after });
+        Ok(if follows { next } else { Next::End { readable: after } })
+    }
+
+    /// Reads the record that is known to begin at `start`.
+    pub(super) fn at(&mut self, start: Lsn) -> io::Result<Next> {
+        self.read(start, &mut Vec::new())
+    }
+
+    /// Fills `header` with as much of the record's header as is there.
+    fn read(&mut self, after: Lsn, header: &mut Vec<u8>) -> io::Result<Next> {
         let segment_bytes = self.segment_bytes;
         let (mut at, mut readable) = (past_header(after, segment_bytes), after);
         let Some(page) = self.page(at)? else { return Ok(Next::End { readable }) };
@@ -92,7 +113,7 @@ impl<'a> RecordReader<'a> {
         if !(RECORD_HEADER_BYTES as u64..=RECORD_BYTES_MAX).contains(&left) {
             return Ok(Next::End { readable });
         }
-        let (mut header, mut checksum) = (Vec::new(), 0);
+        let mut checksum = 0;
         loop {
             let Some(page) = self.page(at)? else { return Ok(Next::End { readable }) };
             let taken = left.min(PAGE_BYTES - at.0 % PAGE_BYTES);
@@ -117,7 +138,7 @@ impl<'a> RecordReader<'a> {
             }
             (readable, at) = (at, past_header(at, segment_bytes));
         }
-        if crc32c::crc32c_append(checksum, &header[..CHECKSUM_AT]).to_ne_bytes() != field(&header, CHECKSUM_AT) {
+        if crc32c::crc32c_append(checksum, &header[..CHECKSUM_AT]).to_ne_bytes() != field(header, CHECKSUM_AT) {
             return Ok(Next::End { readable });
         }
         let unit = if (header[MANAGER_AT], header[INFO_AT] & 0xF0) == SWITCH { segment_bytes } else { 8 };
