@@ -84,8 +84,10 @@ async fn a_warm_standby_that_is_ahead_of_the_new_leader_is_rebuilt_and_fills_in(
         bed.others(leader).into_iter().find(|node| node_of(&warm).ok() != Some(*node)).context("no standby")?;
     let (writers, on_leader) = (bed.writers().await?, bed.superuser("app", "app").await?);
 
-    // The leader's node is killed at once, before the warm standby could fill in for the standby.
-    bed.kill_node(standby)?;
+    // The leader's node is killed at once, before the warm standby could fill in for the standby. The standby's daemon survives. After a
+    // restart of its host, its position would be doubted, and the warm standby would lead.
+    let frozen = bed.freeze_node(standby);
+    let receiver = frozen.iter().find(|process| process.role() == "walreceiver").context("no WAL receiver")?;
     on_leader.batch_execute("SET synchronous_commit = local; CREATE TABLE never_acknowledged ()").await?;
     let end: String = on_leader.query_one("SELECT pg_current_wal_lsn()::text", &[]).await?.get(0);
     let is_ahead = async || {
@@ -95,7 +97,8 @@ async fn a_warm_standby_that_is_ahead_of_the_new_leader_is_rebuilt_and_fills_in(
     };
     bed.wait_for("the warm standby is ahead", SOON, is_ahead).await?;
     bed.kill_node(leader)?;
-    bed.start_daemon(standby)?;
+    ensure!(receiver.signal(rustix::process::Signal::KILL));
+    bed.thaw_node(standby);
 
     writers.all_write_again(Tick::now(), LATER).await?;
     let members = bed.client_of_any(&bed.others(leader))?.cluster("app").await?.members;
