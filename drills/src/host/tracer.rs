@@ -14,7 +14,7 @@ const ATTACH_TIME: Duration = Duration::from_secs(20);
 const HANG_TIME: Duration = Duration::from_hours(2);
 
 const FLUSHES: &str = "fsync,fdatasync";
-/// Postgres reads and writes its files at offsets. Its sockets and its log take other calls, so they go on.
+/// Postgres uses these system calls for relation files and WAL. It uses others for sockets and the server log, which keep working.
 const WRITES: &str = "pwrite64,pwritev";
 const READS: &str = "pread64,preadv";
 

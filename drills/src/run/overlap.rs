@@ -31,7 +31,7 @@ pub struct Overlap<'a> {
 /// A fault that has begun. Dropping it takes it back too, but does not wait for that.
 struct Begun<'a> {
     aimed: &'a Aimed<'a>,
-    /// Its place among the log's faults.
+    /// The index of this fault in the drill's log of faults.
     place: usize,
     held: Held,
     _transactions: Vec<OpenTransaction>,

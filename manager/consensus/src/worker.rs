@@ -75,7 +75,7 @@ pub(crate) fn replace_store(
         fs::remove_file(&temporary)?;
     }
     let (new, _) = Disk::open(StoreAt::File(temporary.clone()), node, deployment)?;
-    // The vote stays, but whoever has won its term may lead this node.
+    // The node keeps its Raft vote, but not as one that a quorum granted. So it accepts whichever node leads that term.
     let ballot = held.ballot.map(|ballot| Ballot { granted_by_quorum: false, ..ballot });
     let kept = [ballot.map(Write::Ballot), end.map(Write::Erased), old.recovery().map(Write::Recovery)];
     new.write(kept.iter().flatten())?;

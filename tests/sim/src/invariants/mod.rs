@@ -62,7 +62,8 @@ pub struct Checks {
     asked: Option<(u8, u8, Durability)>,
     /// The rows whose loss the operator has accepted by forcing a failover.
     pub forgiven: BTreeSet<u64>,
-    /// The host with the only intact copy of some rows stays away for longer than an election waits, and nobody else knows of them.
+    /// The machine with the only intact WAL of some commits. It stays down for longer than an election waits, and no other member's
+    /// marks cover that WAL.
     pub absent_copy: Option<usize>,
     /// The epochs in which `ALTER SYSTEM` has emptied the leader's sync set, while the record does not know of it yet.
     pub windows: BTreeMap<Epoch, Window>,

@@ -14,7 +14,8 @@ impl Data {
 }
 
 impl Run {
-    /// The standby's position as Postgres tells it. A WAL receiver counts bytes that nobody has read, and recovery counts whole records.
+    /// The standby's position: `pg_last_wal_receive_lsn()` once a WAL receiver has run, which may lie inside a record. Before that it
+    /// is the end of the last whole record.
     pub(crate) fn received(&self, data: &Data) -> Position {
         let position = data.wal.position(data.flushed);
         if self.has_received { Position { lsn: position.lsn.max(data.end_of_pages()), ..position } } else { position }
