@@ -70,9 +70,9 @@ impl WalWatch {
                 if marks.damage().is_some() && standby.position == Some(marks.flushed) {
                     self.received = Some((incarnation, marks.flushed));
                 }
-                standby.is_recovered = match marks.damage() {
+                standby.may_have_had_more = match marks.damage() {
                     Some(_) => self.received != Some((incarnation, marks.flushed)),
-                    None => standby.is_recovered && self.watched != Some(incarnation),
+                    None => standby.may_have_had_more && self.watched != Some(incarnation),
                 };
             }
             _ => {}

@@ -19,7 +19,7 @@ use openraft::raft::{
 };
 use openraft::{AsyncRuntime, Instant, LinearizerOption};
 use pgstead_types::record::{Applied, Command, Record, Refusal};
-use pgstead_types::{DeploymentId, NodeId, RecoveryId};
+use pgstead_types::{DeploymentId, NodeId, RecoveryId, Tick};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -193,6 +193,11 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
     pub fn watch_leadership(&self) -> Watched<R, Leadership> {
         self.inner.published.leadership.clone()
+    }
+
+    /// When this node began the write to its store that has not returned yet, if there is one.
+    pub fn writing_since(&self) -> Option<Tick> {
+        self.running().writer.writing_since()
     }
 
     /// Why this node takes no part any more, once that is so: its disk failed, it met an entry that it cannot read, or

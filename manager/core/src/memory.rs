@@ -89,6 +89,8 @@ pub(crate) struct ServiceMemory {
     pub(crate) better: Option<(MemberId, Tick)>,
     /// The epoch that was ended for failing logins, until a leader's logins work again.
     pub(crate) left_for_logins: Option<Epoch>,
+    /// Since when the reports of this epoch's leader have said that its logins work.
+    pub(crate) working: Option<(Epoch, Tick)>,
     /// Since when the disk of this epoch's leader has been far slower than a standby's.
     pub(crate) slow: Option<(Epoch, Tick)>,
     /// The last request for a switchover from a slow disk.

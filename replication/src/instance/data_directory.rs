@@ -9,7 +9,9 @@ use crate::atomic_files::{self, Survives};
 use pgstead_nofollow as fs;
 use pgstead_types::Incarnation;
 use pgstead_types::report::{DataIdentity, DataSeen};
-use std::io::ErrorKind;
+use rustix::io::Errno;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 
 /// The marker's text during a copy of another member.
 pub(crate) const COPY: &str = "copy";
@@ -52,16 +54,18 @@ impl Instance {
             Ok(true) => return absent_or_lost(&self.config()),
             Ok(false) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => return absent_or_lost(&self.config()),
-            Err(error) => return foreign(format!("{} cannot be read: {error}", config.data_dir.display())),
+            Err(error) => return unreadable(&config.data_dir, &error),
         }
         let identity: DataIdentity = match atomic_files::read_json(&config.identity_file()) {
             Ok(Some(identity)) => identity,
             Ok(None) => return foreign(format!("{} is not there", config.identity_file().display())),
-            Err(error) => {
-                return foreign(format!("{} cannot be understood: {error}", config.identity_file().display()));
-            }
+            Err(error) => return unreadable(&config.identity_file(), &error),
         };
-        let version = fs::read_to_string(config.data_dir.join("PG_VERSION")).unwrap_or_default();
+        let version_file = config.data_dir.join("PG_VERSION");
+        let version = match fs::read_to_string(&version_file) {
+            Ok(version) => version,
+            Err(error) => return unreadable(&version_file, &error),
+        };
         if version.trim().parse() != Ok(identity.postgres_major) || identity.postgres_major != config.major {
             return foreign(format!("it is from Postgres {:?}; expected {}", version.trim(), config.major));
         }
@@ -164,6 +168,18 @@ impl Instance {
     }
 }
 
+/// An operator moves foreign data away. After an error of the disk, that would discard the member's own.
+fn unreadable(path: &Path, error: &io::Error) -> DataSeen {
+    let cause = match Errno::from_io_error(error) {
+        // File systems report damaged metadata with EUCLEAN, and a wrong checksum with EBADMSG.
+        Some(Errno::IO | Errno::NXIO | Errno::UCLEAN | Errno::BADMSG) => {
+            ". Its disk or file system fails, and the data may be intact. Read the kernel's log, and repair the storage"
+        }
+        _ => "",
+    };
+    DataSeen::Foreign { why: format!("{} cannot be read: {error}{cause}", path.display()) }
+}
+
 /// Decides whether an empty data directory means data loss, using `completed.json` outside the volume.
 fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
     match atomic_files::read_json::<Incarnation>(&config.completed_note()) {
@@ -172,9 +188,7 @@ fn absent_or_lost(config: &InstanceConfig) -> DataSeen {
         // The empty data directory is no data loss: the last complete data was an earlier incarnation's, and a new incarnation starts
         // empty.
         Ok(Some(_)) => DataSeen::Absent,
-        Err(error) => {
-            DataSeen::Foreign { why: format!("{} cannot be understood: {error}", config.completed_note().display()) }
-        }
+        Err(error) => unreadable(&config.completed_note(), &error),
     }
 }
 

@@ -5,6 +5,7 @@ use pgstead_replication::instance::{CollationScan, ObjectsWanted, OwnLogins, Pas
 use pgstead_types::Secret;
 use pgstead_types::objects::ObjectsAsked;
 use pgstead_types::report::PostgresSeen;
+use pgstead_types::report::service::Logins;
 
 /// Generates `ALTER DATABASE ... SET` statements for every setting that a database can have: each enum value, each numeric bound, and
 /// harmful strings. Consecutive statements change different settings.
@@ -98,6 +99,9 @@ async fn a_login_trigger_does_not_refuse_management_sessions() {
     standby.until_replayed(lsn(&admin, "pg_current_wal_flush_lsn()").await).await;
     let source = cluster.source(&leader, &standby, 1);
     assert_eq!(disturbed(&leader, &standby, &source).await, None);
+    for member in [&leader, &standby] {
+        assert_eq!(member.instance.test_login("postgres", None).await, Some(Logins::Work));
+    }
 }
 
 /// An administrator who hardens a server may revoke privileges that pgstead's roles need, so pgstead must grant them again.

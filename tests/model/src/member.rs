@@ -225,7 +225,7 @@ impl Member {
                 position: Some(data.position()),
                 expects: None,
                 replay: None,
-                is_recovered: false,
+                may_have_had_more: false,
                 relays_to: BTreeSet::new(),
                 slots: BTreeSet::new(),
                 unfinished: None,

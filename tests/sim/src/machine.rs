@@ -489,7 +489,7 @@ impl Machine {
                 }),
                 replayed: data.wal.lsn(self.replayed(run, data)),
                 replay: self.replay_seen(run, data),
-                is_recovered: !run.has_received,
+                may_have_had_more: !run.has_received,
                 position: run.recovered.then(|| run.received(data)),
                 expects: run.recovered.then(|| data.expects()).flatten().map(pgstead_types::Timeline),
                 relays_to: run.relays_to(),

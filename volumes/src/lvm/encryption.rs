@@ -165,11 +165,8 @@ impl Inner {
         Err(self.no_key(id, number))
     }
 
-    /// Syncs an encrypted volume's file system. LVM flushes a file system before a snapshot, but does not see one on a dm-crypt mapping.
+    /// Syncs a volume's file system. LVM flushes a file system before a snapshot, but does not see one on a dm-crypt mapping.
     pub async fn sync_mounted(&self, piece: &VolumePart) -> Result<(), VolumeError> {
-        if piece.layout.key.is_none() {
-            return Ok(());
-        }
         let target = self.mount_point(piece.of);
         blocking(move || {
             if !filesystem::mounts()?.iter().any(|mounted| mounted.at == target) {

@@ -12,7 +12,11 @@ use pgstead_types::storage::PoolState;
 use pgstead_types::{Bytes, SnapshotId, VolumeId, WallTime};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 use tags::{Unreadable, WalLocation};
+
+/// A disk writes a few GB of dirty pages in this time. A hung one must not hold up the snapshot's own time limit.
+const EARLY_SYNC_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl Inner {
     pub async fn snapshot(&self, new: &NewSnapshot) -> Result<Snapshotted, VolumeError> {
@@ -57,7 +61,12 @@ impl Inner {
         let wal = found.wal.as_ref().map(|piece| (piece, wal_name, WalLocation::IsWalVolume));
         // Snapshot the data first. The WAL that the data needs was written earlier, so the later WAL snapshot has it.
         for (piece, name, wal_location) in [(&found.data, name.clone(), wal_location)].into_iter().chain(wal) {
-            self.sync_mounted(piece).await?;
+            if piece.layout.key.is_some() {
+                self.sync_mounted(piece).await?;
+            } else {
+                // LVM stops all writers while it flushes, so little must be left to flush. A failed file system still gets its snapshot.
+                let _is_synced = tokio::time::timeout(EARLY_SYNC_TIME_MAX, self.sync_mounted(piece)).await;
+            }
             let tags = tags::for_snapshot(new, &found.volume, created, piece.layout, &wal_location);
             if let Err(error) = self.copy(&piece.lv, name, tags, SnapshotUse::Kept).await {
                 // Remove the partial snapshot now, or it would use space until the daemon's next start.

@@ -195,7 +195,7 @@ pub(crate) fn standby(upstream: Option<(MemberId, u64)>, position: Option<Positi
         position,
         expects: None,
         replay: None,
-        is_recovered: false,
+        may_have_had_more: false,
         relays_to: Default::default(),
         slots: Default::default(),
         unfinished: None,

@@ -9,7 +9,7 @@ use pgstead_types::report::wal_marks::WalRange;
 fn recovered(member: pgstead_types::MemberId, replayed: u64, readable: u64) -> MemberReport {
     let mut report = seen(member, 2, standby(None, Some(at(3, replayed))));
     if let PostgresSeen::Standby(standby) = &mut report.postgres {
-        (standby.replayed, standby.is_recovered) = (Lsn(replayed), true);
+        (standby.replayed, standby.may_have_had_more) = (Lsn(replayed), true);
         standby.replay = Some(Replay::Ended { readable: Lsn(readable) });
     }
     report
@@ -52,14 +52,14 @@ fn a_standby_that_forgets_wal_still_promises_it_and_gets_a_minute_to_stream_it_a
 
 #[test]
 fn a_standby_that_met_the_damage_while_it_ran_can_vouch_for_its_position_after_its_restart() {
-    let is_doubted = |report: MemberReport| report.as_standby().is_some_and(|standby| standby.is_recovered);
+    let is_doubted = |report: MemberReport| report.as_standby().is_some_and(|standby| standby.may_have_had_more);
     let mut watch = WalWatch::default();
     look(&mut watch, streams_from_a(), 0);
     assert!(is_doubted(look(&mut { watch }, recovered(B, 700, 700), 1)), "it has crashed, and may have had more");
 
     let mut stuck = recovered(B, 700, 700);
     if let PostgresSeen::Standby(standby) = &mut stuck.postgres {
-        (standby.position, standby.is_recovered) = (Some(at(3, 950)), false);
+        (standby.position, standby.may_have_had_more) = (Some(at(3, 950)), false);
     }
     assert!(!is_doubted(look(&mut watch, stuck, 1)));
     assert!(!is_doubted(look(&mut watch, recovered(B, 700, 700), 2)));

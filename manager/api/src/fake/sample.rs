@@ -199,7 +199,7 @@ pub fn observations(record: &Record) -> Observations {
             position: Some(Position { timeline: Timeline(2), lsn: Lsn(flushed.0 - behind) }),
             expects: None,
             replay: None,
-            is_recovered: false,
+            may_have_had_more: false,
             relays_to: BTreeSet::new(),
             slots: BTreeSet::new(),
             unfinished: None,

@@ -5,6 +5,7 @@
 
 use super::StoreError;
 use super::disk::{Disk, Write};
+use pgstead_types::Tick;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -51,6 +52,8 @@ pub(crate) struct Writer {
     place: String,
     /// The first write failure. Nothing is written after it, because the state on disk after a failed sync is unknown.
     failure: Arc<Mutex<Option<StoreError>>>,
+    /// When the writer thread began the transaction that it is writing now.
+    writing_since: Arc<Mutex<Option<Tick>>>,
 }
 
 enum Path {
@@ -66,25 +69,29 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Writer {
     pub fn start(disk: Disk, flush: Flush) -> Result<Self, StoreError> {
         let place = disk.place().to_string();
-        let failure = Arc::default();
+        let (failure, writing_since) = (Arc::default(), Arc::default());
         let path = match flush {
             Flush::Inline => Path::Inline(Mutex::new(Some(disk))),
             Flush::WriterThread => {
                 let (jobs, queue) = channel();
-                let failure = Arc::clone(&failure);
+                let (failure, writing_since) = (Arc::clone(&failure), Arc::clone(&writing_since));
                 std::thread::Builder::new()
                     .name("raft-disk".into())
-                    .spawn(move || run(disk, &queue, &failure))
+                    .spawn(move || run(disk, &queue, &failure, &writing_since))
                     .map_err(|error| StoreError::io("start the writer of", &place, error))?;
                 Path::Thread(Mutex::new(jobs))
             }
         };
-        Ok(Self { flush, path, place, failure })
+        Ok(Self { flush, path, place, failure, writing_since })
     }
 
     /// The failure that stopped writing, if any.
     pub fn failure(&self) -> Option<StoreError> {
         lock(&self.failure).clone()
+    }
+
+    pub fn writing_since(&self) -> Option<Tick> {
+        *lock(&self.writing_since)
     }
 
     /// Stops writing for a reason that is not the disk's.
@@ -146,7 +153,7 @@ fn write_or_remember<'a>(
     })
 }
 
-fn run(disk: Disk, queue: &Receiver<Job>, failure: &Mutex<Option<StoreError>>) {
+fn run(disk: Disk, queue: &Receiver<Job>, failure: &Mutex<Option<StoreError>>, writing_since: &Mutex<Option<Tick>>) {
     while let Ok(first) = queue.recv() {
         let mut close = None;
         let (mut writes, mut dones) = (Vec::<Write>::new(), Vec::new());
@@ -169,7 +176,9 @@ fn run(disk: Disk, queue: &Receiver<Job>, failure: &Mutex<Option<StoreError>>) {
             };
         }
         if !writes.is_empty() {
+            *lock(writing_since) = Some(Tick::now());
             let result = write_or_remember(&disk, &writes, failure);
+            *lock(writing_since) = None;
             for done in dones {
                 done(result.clone()); // Nobody hears yes before the sync has returned.
             }

@@ -96,10 +96,10 @@ pub(crate) fn prefer_intact(
     let is_proven = lacks(cluster, observed, best.position).is_some();
     let has_more = |answer: &&PromiseAnswer| {
         let member = answer.incarnation.member;
-        let is_recovered = |other: &Incarnation| {
-            other.member != member && standby(cluster, observed, other.member).is_some_and(|it| it.is_recovered)
+        let may_have_had_more = |other: &Incarnation| {
+            other.member != member && standby(cluster, observed, other.member).is_some_and(|it| it.may_have_had_more)
         };
-        let is_doubted = || !passed_over.contains(&member) && promises.keys().any(is_recovered);
+        let is_doubted = || !passed_over.contains(&member) && promises.keys().any(may_have_had_more);
         answer.position > best.position && damage(cluster, observed, member).is_none() && (is_proven || is_doubted())
     };
     let more = promises.values().filter(has_more).filter(|_| binding(cluster).is_some());
@@ -117,7 +117,7 @@ pub(crate) fn vouching(
 ) -> BTreeSet<Incarnation> {
     let has_forgotten = |member| {
         damage(cluster, observed, member).is_some()
-            && standby(cluster, observed, member).is_none_or(|it| it.is_recovered)
+            && standby(cluster, observed, member).is_none_or(|it| it.may_have_had_more)
     };
     let are_all = cluster.members.values().all(|member| promised.contains(&member.current()));
     promised.iter().copied().filter(|one| are_all || !has_forgotten(one.member)).collect()
@@ -140,8 +140,9 @@ pub(crate) fn awaits_second_copy(
     let is_needed = |one: &&Incarnation| {
         lease::could_elect(cluster, &promises.keys().copied().filter(|other| other != *one).collect()).is_err()
     };
-    let is_recovered = |one: &&Incarnation| standby(cluster, observed, one.member).is_some_and(|it| it.is_recovered);
-    let doubted = promises.keys().filter(is_recovered).find(is_needed)?;
+    let may_have_had_more =
+        |one: &&Incarnation| standby(cluster, observed, one.member).is_some_and(|it| it.may_have_had_more);
+    let doubted = promises.keys().filter(may_have_had_more).find(is_needed)?;
     let until = |one: &Incarnation| {
         let member = cluster.members.get(&one.member).filter(|member| member.current() == *one)?;
         let until = match observed.fresh(cluster, member.id, policy) {
@@ -216,7 +217,7 @@ mod tests {
     fn restarted() -> World {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).electing(EpochReason::NodeLost, None);
         ["b", "c"].into_iter().fold(world.down("a", None), |world, name| {
-            world.promised(name, 2, at(2, END)).on_standby(name, |standby| standby.is_recovered = true)
+            world.promised(name, 2, at(2, END)).on_standby(name, |standby| standby.may_have_had_more = true)
         })
     }
 
@@ -231,7 +232,7 @@ mod tests {
     fn an_old_leader_with_more_wal_wins_only_against_recovered_positions() {
         let with_leader = || restarted().promised("a", 2, at(2, END + 8));
         assert_eq!(chosen(&mut with_leader()), Some(member("a")));
-        let trusted = |world: World, name| world.on_standby(name, |standby| standby.is_recovered = false);
+        let trusted = |world: World, name| world.on_standby(name, |standby| standby.may_have_had_more = false);
         let other = chosen(&mut ["b", "c"].into_iter().fold(with_leader(), trusted));
         assert!(other.is_some_and(|other| other != member("a")));
     }

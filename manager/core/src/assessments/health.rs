@@ -20,12 +20,15 @@ pub(crate) fn troubles<'a>(
     report.into_iter().flat_map(|report| &report.troubles)
 }
 
+/// Whether the member's data or storage has a fault that speaks against leading.
+pub(crate) fn has_bad_storage(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> bool {
+    troubles(cluster, observed, member).any(Trouble::disqualifies_as_leader)
+        || observed.last(cluster, member).is_some_and(|report| report.damaged_wal().is_some())
+}
+
 pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
-    let speaks_against = |id: &MemberId| {
-        let report = observed.last(cluster, *id);
-        troubles(cluster, observed, *id).any(Trouble::disqualifies_as_leader)
-            || report.is_some_and(|report| report.damaged_wal().is_some() || service::is_poor(&report.service))
-    };
+    let speaks_against =
+        |id: &MemberId| has_bad_storage(cluster, observed, *id) || service::does_worse(cluster, observed, *id);
     cluster.members.keys().copied().filter(speaks_against).collect()
 }
 

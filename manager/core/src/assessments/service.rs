@@ -18,9 +18,15 @@ pub(crate) fn of<'a>(
     observed.fresh(cluster, member, policy).map(|report| &report.service)
 }
 
-/// Whether a member with these results would make a bad leader.
-pub(crate) fn is_poor(service: &ServiceSeen) -> bool {
-    service.logins_fail() || service.flushes_slower_than(STALLED_FLUSH)
+/// Whether the member would make a worse leader than another one. A symptom that all members share speaks against none of them.
+pub(crate) fn does_worse(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> bool {
+    let Some(own) = observed.last(cluster, member).map(|report| &report.service) else { return false };
+    let does_better = |other: &ServiceSeen| {
+        (own.logins_fail() && other.logins_work())
+            || (own.flushes_slower_than(STALLED_FLUSH) && other.flush().is_some_and(|flush| flush < STALLED_FLUSH))
+    };
+    (own.logins_fail() || own.flushes_slower_than(STALLED_FLUSH))
+        && cluster.members.keys().filter_map(|id| observed.last(cluster, *id)).any(|it| does_better(&it.service))
 }
 
 /// Why a leader that may still run cannot be expected to write a checkpoint and stop cleanly.
@@ -39,12 +45,14 @@ pub(crate) fn why_sick(
         return (is_away && witnesses(cluster, observed, policy, leader).connected > 0)
             .then_some("its daemon does not report");
     };
+    // A database that was renamed or dropped refuses logins on every member, and its leader can still stop cleanly.
+    let is_shared = matches!(report.service.logins, Some(Logins::Refused { is_general: false, .. }))
+        && !does_worse(cluster, observed, leader);
+    let logins_fail = report.service.logins_fail() && !is_shared;
     match &report.postgres {
         PostgresSeen::Unresponsive { .. } => Some("its Postgres does not answer"),
         PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Standby(_) => None,
-        PostgresSeen::Primary(_) if report.service.logins_fail() || report.service.logins_wait_for_lock() => {
-            Some("its logins fail")
-        }
+        PostgresSeen::Primary(_) if logins_fail || report.service.logins_wait_for_lock() => Some("its logins fail"),
         PostgresSeen::Primary(_) => (report.service.flushes_slower_than(STALLED_FLUSH)
             || report.troubles.iter().any(|trouble| matches!(trouble, Trouble::Unwritable { .. })))
         .then_some("its disk is slow or takes no writes"),
@@ -121,3 +129,6 @@ pub(crate) fn findings(
     }
     findings
 }
+
+#[cfg(test)]
+mod tests;

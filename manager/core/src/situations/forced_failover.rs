@@ -261,9 +261,14 @@ pub(crate) fn plan(
 
 /// Builds the forced choice. Every member that has not promised, or whose WAL has diverged from the new leader's, is retired and rebuilt.
 fn choice(cluster: &ClusterRecord, observed: &Observed, promises: &Promises, chosen: PromiseAnswer) -> ClusterChange {
+    // A damaged writer never streams again. Retiring it also records that the operator has given up its commits.
+    let is_damaged_writer = |answer: &PromiseAnswer| {
+        let marks = observed.last(cluster, answer.incarnation.member).and_then(|report| report.marks);
+        marks.is_some_and(|marks| marks.is_writer && marks.damage().is_some())
+    };
     let members: BTreeSet<Incarnation> = promises
         .values()
-        .filter(|answer| answer.incarnation != chosen.incarnation)
+        .filter(|answer| answer.incarnation != chosen.incarnation && !is_damaged_writer(answer))
         .filter(|answer| cluster.is_prefix(answer.position, chosen.position))
         .map(|answer| answer.incarnation)
         .collect();
@@ -294,7 +299,8 @@ mod tests {
     use super::*;
     use crate::observed::testing::{World, at, incarnation, lag, member, set, world};
     use pgstead_types::record::EpochReason;
-    use pgstead_types::{Bytes, Trouble};
+    use pgstead_types::report::wal_marks::WalMarks;
+    use pgstead_types::{Bytes, Lsn, Trouble};
 
     /// A cluster of three that has lost its leader and one standby.
     fn disaster() -> World {
@@ -314,6 +320,29 @@ mod tests {
         assert_eq!((found.loss.bytes, found.loss.best), (Some(Bytes(300)), Some(at(2, 700))));
         assert_eq!(found.loss.missing, [member("a"), member("b")].into());
         assert_eq!(found.epoch, Epoch(2));
+    }
+
+    #[test]
+    fn a_former_leader_with_damaged_wal_is_retired_although_its_readable_wal_is_a_prefix() {
+        let rebuilt = |unreadable_from| {
+            let answer =
+                |name, lsn| PromiseAnswer { epoch: Epoch(2), incarnation: incarnation(name), position: at(2, lsn) };
+            let marks = WalMarks {
+                incarnation: incarnation("a"),
+                postgres_major: 15,
+                flushed: at(2, 1000),
+                is_writer: true,
+                complete: Lsn(1000),
+                unreadable_from,
+            };
+            let world = world().leader("a").standby("b", lag(0)).report("a", |report| report.marks = Some(marks));
+            let promises = [answer("a", 600), answer("b", 700)].map(|it| (it.incarnation, it)).into();
+            match choice(&world.record, &world.observed, &promises, answer("b", 700)) {
+                ClusterChange::Choose { rebuild, .. } => Vec::from_iter(rebuild),
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!((rebuilt(None), rebuilt(Some(Lsn(600)))), (vec![], vec![member("a")]));
     }
 
     #[test]

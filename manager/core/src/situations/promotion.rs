@@ -374,8 +374,8 @@ fn replace_sync_set(
 }
 
 fn set_away(cluster: &ClusterRecord) -> Finding {
-    let text = "too few members of the sync set are reachable to confirm the epoch; other reachable members will replace \
-         them soon";
+    let text = "too few members of the sync set can confirm the epoch, because they are unreachable or behind in replay; other \
+         members will replace them soon";
     Finding::warning(FindingCode::SyncSetAway, text).on_cluster(cluster.id)
 }
 

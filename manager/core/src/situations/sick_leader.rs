@@ -9,14 +9,15 @@ use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Switchover};
-use pgstead_types::report::service::{Logins, SLOW_FLUSH};
+use pgstead_types::report::service::{Logins, SLOW_FLUSH, login_test_interval};
 use pgstead_types::report::{MemberReport, PrimarySeen};
 use pgstead_types::{Finding, FindingCode, MemberId, OperationId};
+use std::time::Duration;
 
 /// A standby's disk must be this many times faster than the leader's to be worth a switchover.
 const FASTER_MIN: u32 = 10;
-/// The logins of a microVM are tested this many times less often.
-const VM_TESTS_RARER: u32 = 5;
+/// The time for a test login and its report.
+const TEST_TIME: Duration = Duration::from_secs(1);
 
 /// Carries out a switchover from a sick leader without its help. The standbys' promises fence it, as in a failover. A leader that
 /// commits alone must send its WAL first, so it is only spared the checkpoint.
@@ -48,9 +49,13 @@ pub(super) fn replace_refusing(
     (leader, primary): (MemberId, &PrimarySeen),
 ) -> Plan {
     let Some(own) = service::of(cluster, observed, policy, leader) else { return Plan::default() };
-    if own.logins_work() {
+    let retest = policy.refusal_patience.max(login_test_interval(&cluster.spec) + TEST_TIME);
+    // A new leader first reports the result from its time as a standby, until a test of its own has ended.
+    let working = memory.service.working.filter(|(epoch, _)| *epoch == cluster.epoch);
+    if working.is_some_and(|(_, since)| observed.now.since(since) >= 2 * retest) {
         memory.service.left_for_logins = None;
     }
+    memory.service.working = own.logins_work().then(|| working.unwrap_or((cluster.epoch, observed.now)));
     if !own.logins_fail() {
         memory.service.refusing = None;
         return Plan::default();
@@ -73,7 +78,6 @@ pub(super) fn replace_refusing(
     let known = memory.service.better.filter(|(member, _)| earlier.is_some() && better.contains(member));
     memory.service.better = known.or(better.first().map(|member| (*member, observed.now)));
     // That standby's result may be from before it replayed the cause, so it must last until its next test.
-    let retest = policy.refusal_patience * if cluster.spec.is_in_vm() { VM_TESTS_RARER } else { 1 };
     let until = (since.max(observed.since) + patience).max(memory.service.better.map_or(since, |(_, at)| at + retest));
     if observed.now < until {
         return Plan::default().until(until);
@@ -148,8 +152,8 @@ fn operation_id(cluster: &ClusterRecord, observed: &Observed) -> OperationId {
 #[cfg(test)]
 mod tests {
     use crate::observed::testing::*;
-    use pgstead_types::Lsn;
     use pgstead_types::report::service::Logins;
+    use pgstead_types::{Epoch, Lsn};
     use std::time::Duration;
 
     #[test]
@@ -163,5 +167,21 @@ mod tests {
         world = world.later(Duration::from_secs(10)).on_standby("b", |standby| standby.replayed = Lsn(END));
         assert_eq!(world.decide().change, None);
         assert!(world.later(Duration::from_secs(4)).decide().change.is_some());
+    }
+
+    #[test]
+    fn a_successor_is_left_too_only_if_its_logins_have_worked_as_the_leader() {
+        let is_left_after = |seconds| {
+            let mut world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+            world.memory.service.left_for_logins = Some(Epoch(0));
+            world = world.report("a", |report| report.service.logins = Some(Logins::Work));
+            world = world.report("b", |report| report.service.logins = Some(Logins::Work));
+            assert_eq!(world.decide().change, None);
+            let refused = Logins::Refused { why: "only on a primary".into(), is_general: false };
+            world = world.later(Duration::from_secs(seconds)).report("a", |it| it.service.logins = Some(refused));
+            assert_eq!(world.decide().change, None);
+            world.later(Duration::from_secs(4)).decide().change.is_some()
+        };
+        assert_eq!([3, 60].map(is_left_after), [false, true]);
     }
 }

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 /// A corrupt leader must not have the only copy, since no standby can be rebuilt from it. A leader whose storage takes no writes would
 /// gain nothing, and afterwards only its own promise could elect a successor.
 pub(crate) fn may_degrade(cluster: &ClusterRecord, observed: &Observed, leader: MemberId) -> bool {
-    cluster.spec.durability == Durability::Available && !health::unfit(cluster, observed).contains(&leader)
+    cluster.spec.durability == Durability::Available && !health::has_bad_storage(cluster, observed, leader)
 }
 
 /// Whether the leader may commit without a standby: a fresh report shows that its guard enforces a lease, or it is the only member.

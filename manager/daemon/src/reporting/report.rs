@@ -25,6 +25,9 @@ use pgstead_types::{Finding, FindingCode, NodeId, Tick};
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// A write of the record takes milliseconds, or a second on a busy disk.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// What one report needs to know of the earlier ones.
 #[derive(Default)]
 struct Earlier {
@@ -129,6 +132,17 @@ impl Reporter {
         findings
     }
 
+    /// The other voters record changes without this node, so nothing else shows that its disk hangs.
+    fn hung_data_dir(&self) -> Option<Finding> {
+        self.consensus.writing_since().filter(|since| Tick::now().since(*since) >= WRITE_TIME_MAX)?;
+        let text = format!(
+            "a write of the record to this node's `data_dir` has not returned for {} s. The node does not count towards the quorum, and \
+             its members cannot take part in a failover. Check that disk",
+            WRITE_TIME_MAX.as_secs()
+        );
+        Some(Finding::error(FindingCode::DataDirHangs, text).on_node(self.consensus.node()))
+    }
+
     async fn make(&self, record: &Record, leader: NodeId, earlier: &mut Earlier) -> NodeReport {
         let (look, storage) = self.storage.seen_since(earlier.storage_look);
         if storage.is_some() {
@@ -138,6 +152,7 @@ impl Reporter {
         let is_own = leader == self.consensus.node();
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
+        findings.extend(self.hung_data_dir());
         findings.extend(self.usage.findings());
         findings.extend(self.server_logs.findings());
         findings.extend(self.images.findings(record, self.consensus.node()));

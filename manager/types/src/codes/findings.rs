@@ -253,6 +253,7 @@ words! {
 
         // Nodes, gateways, ports
         ClockWrong = "clock_wrong",
+        DataDirHangs = "data_dir_hangs",
         NodeKeysPending = "node_keys_pending",
         NodeKeyConflict = "node_key_conflict",
         ConnectionsFull = "connections_full",

@@ -349,10 +349,11 @@ pub struct StandbySeen {
     /// `None` while a WAL receiver runs, while the state of replay is unknown, and from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<Replay>,
-    /// The position was read from disk after a start, and the node has not seen the member stream or lead. A disk that is damaged, or
-    /// was restored from a snapshot, then gives too low a position. With known damage, it says that the marks may be too low too.
+    /// The member may have acknowledged more WAL than it can promise, and its node could not know. That holds from a start of the node
+    /// until the member streams or leads, because the host may have been restored. It also holds for damage that was found after a
+    /// crash, because the marks lack their last second.
     #[serde(default, skip_serializing_if = "is_false")]
-    pub is_recovered: bool,
+    pub may_have_had_more: bool,
     /// A later timeline of which the standby has the history file but no WAL. Until it is restarted without that file, the standby can
     /// follow only that timeline or its descendants.
     #[serde(default)]

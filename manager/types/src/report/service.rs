@@ -1,6 +1,7 @@
 //! Whether a member could serve a new client: the results of a test login and of a timed write. A task of its own takes them, so they are
 //! current even while the member's loop hangs (`docs/decisions/0164-healthy-means-a-new-client-can-commit.md`).
 
+use crate::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -8,6 +9,15 @@ use std::time::Duration;
 pub const SLOW_FLUSH: Duration = Duration::from_millis(250);
 /// From this flush time on, a member makes a bad leader, and a clean stop would take longer than a failover.
 pub const STALLED_FLUSH: Duration = Duration::from_secs(1);
+/// How often a leader's logins are tested, and those of a standby whose WAL or settings have changed. Each test costs a process.
+pub const LOGIN_TEST_EVERY: Duration = Duration::from_secs(3);
+/// The interval on other standbys, and in a microVM, where a login costs far more.
+pub const RARE_LOGIN_TEST_EVERY: Duration = Duration::from_secs(15);
+
+/// The longest time from a change that breaks a member's logins until the next test.
+pub fn login_test_interval(spec: &ClusterSpec) -> Duration {
+    if spec.is_in_vm() { RARE_LOGIN_TEST_EVERY } else { LOGIN_TEST_EVERY }
+}
 
 /// Both parts are `None` while Postgres does not run, before their first result, and from older daemons.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

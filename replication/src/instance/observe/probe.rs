@@ -183,7 +183,7 @@ impl Instance {
             replayed: end.map(|(end, _)| end.lsn).unwrap_or_default(),
             position: end.map(|(end, _)| end),
             replay: end.map(|(_, readable)| Replay::Ended { readable }),
-            is_recovered: true,
+            may_have_had_more: true,
             expects: expects.map_err(InstanceError::file("read", &pg_wal))?.flatten(),
             relays_to: applied.relays_to(),
             // Its slots cannot be read or changed now.
@@ -336,7 +336,7 @@ fn standby_seen(
         replayed: wal.replayed.unwrap_or_default(),
         position,
         replay: None,
-        is_recovered: wal.may_be_recovered(),
+        may_have_had_more: wal.may_be_recovered(),
         expects,
         relays_to: applied.relays_to(),
         slots: members_of(&receiver.slots),

@@ -19,6 +19,10 @@ use tokio_postgres::{Config, NoTls};
 /// A login takes milliseconds, or a few hundred on an overloaded host.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(3);
 
+const UNLOGGED: &str = "-c log_statement=none -c log_min_duration_statement=-1 -c pg_stat_statements.track=none";
+/// A login trigger may admit only the applications' roles, or write a row and wait for a standby. The owner's test runs the triggers.
+const NO_TRIGGERS: &str = "-c event_triggers=off";
+
 const IS_READ_ONLY: &str = "SELECT pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool AND NOT pg_catalog.pg_is_in_recovery()";
 
 /// A lock that is only awaited stops later logins too. 16384 is the first id that no catalog has.
@@ -56,7 +60,7 @@ impl Instance {
         for role in [OWN_SUPERUSER, SUPERUSER] {
             let mut options = Config::new();
             options.ssl_mode(SslMode::Disable).application_name(APPLICATION_NAME).dbname(database).user(role);
-            options.options("-c log_statement=none -c log_min_duration_statement=-1 -c pg_stat_statements.track=none");
+            options.options(format!("{UNLOGGED} {}", if config.major >= 17 { NO_TRIGGERS } else { "" }));
             let stream = dial(&config.socket()).await.ok()?;
             let (client, connection) = match counted(&config, options.connect_raw(stream, NoTls)).await {
                 Ok(session) => session,

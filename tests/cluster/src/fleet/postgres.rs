@@ -233,7 +233,7 @@ fn started(end_of_wal: Position, access: ClientAccess) -> PostgresSeen {
         position: Some(end_of_wal),
         expects: None,
         replay: None,
-        is_recovered: false,
+        may_have_had_more: false,
         relays_to: BTreeSet::new(),
         slots: BTreeSet::new(),
         access,

@@ -106,7 +106,7 @@ impl Member {
                     position: None,
                     expects: None,
                     replay: None,
-                    is_recovered: false,
+                    may_have_had_more: false,
                     relays_to: BTreeSet::new(),
                     slots: BTreeSet::new(),
                     access,

@@ -5,9 +5,9 @@ mod large_deployments;
 use crate::support::medium::{Medium, Survives};
 use crate::support::{self, Wire, address, found, id, open, options, token};
 use pgstead_consensus::{
-    Ballot, Consensus, Flush, InitializeError, LogPolicy, MembershipError, OpenError, ProposeError, RaftAddress,
-    RaftCall, RaftReply, RaftRpc, RecoveryError, StoreAt, StoreError, Timing, TokioRuntime, check_lost, inspect,
-    recover_quorum, start_anew,
+    Ballot, Consensus, Flush, InitializeError, LogPolicy, LogPosition, MembershipError, OpenError, ProposeError,
+    RaftAddress, RaftCall, RaftReply, RaftRpc, RecoveryError, StoreAt, StoreError, Timing, TokioRuntime, check_lost,
+    inspect, recover_quorum, start_anew,
 };
 use pgstead_types::record::{Command, Record, Refusal};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId, TokenId, WallTime};
@@ -306,6 +306,25 @@ async fn a_second_leader_of_one_term_stops_only_a_node_that_has_no_leader() {
         world.start(3).await;
         assert_eq!(is_stopped_by(world.node(3), from).await, is_second);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_leaders_entries_stop_no_node() {
+    let world = World::of_three().await;
+    catches_up(&world.node(3), world.node(1).propose(token(1), LIMIT).await.unwrap().unwrap().revision).await;
+    let term = world.node(1).leadership().term;
+    world.wire.cut(id(3));
+    let send = async |ballot_term, previous| {
+        let ballot = Ballot { term: ballot_term, node: id(2), granted_by_quorum: true };
+        let call =
+            RaftCall::Append { ballot, previous, entries: Vec::new(), committed: None, leader_has_flushed: false };
+        let rpc = RaftRpc { deployment: support::DEPLOYMENT, recovery: None, from: id(2), to: id(3), call };
+        matches!(world.node(3).handle(rpc).await, RaftReply::Refused { why } if why.contains("restored from a snapshot"))
+    };
+    let contradiction = |term| Some(LogPosition { term, index: 1 });
+    assert!(!send(term + 2, None).await);
+    assert!(!send(term + 1, contradiction(term + 1)).await);
+    assert!(send(term + 2, contradiction(term + 2)).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -250,7 +250,7 @@ fn an_unconfirmed_leader_has_acknowledged_nothing_to_wait_for() {
             access: ClientAccess::Holding,
             expects: None,
             replay: None,
-            is_recovered: false,
+            may_have_had_more: false,
             relays_to: Default::default(),
             slots: Default::default(),
             unfinished: None,

@@ -1,6 +1,6 @@
 //! Tests of how the sync set follows the state of the leader and its standbys, and when a change of the set is settled.
 
-use super::View;
+use super::{View, may_degrade};
 use crate::memory::SetMemory;
 use crate::observed::testing::*;
 use crate::plan::Plan;
@@ -374,4 +374,12 @@ fn a_change_that_a_restart_waits_for_is_settled_although_the_spec_is_asynchronou
     world.decide();
     let settled = ClusterChange::SettleSyncSet { epoch: Epoch(1), set: set(&["b", "c"], 2) };
     assert_eq!(world.decide().change, Some(settled));
+}
+
+#[test]
+fn a_slow_disk_does_not_keep_an_available_cluster_from_committing_alone() {
+    let world = world().leader("a").standby("b", lag(0)).recorded(|it| it.spec.durability = Durability::Available);
+    let world = world.report("a", |report| report.service.flush_us = Some(2_000_000));
+    let world = world.report("b", |report| report.service.flush_us = Some(100));
+    assert!(may_degrade(&world.record, &world.observed, member("a")));
 }

@@ -15,6 +15,8 @@ use tokio::sync::Notify;
 const FLUSH_EVERY: Duration = Duration::from_millis(1900);
 /// A disk counts as hung if neither the test flush nor Postgres has flushed anything for six beats. A busy disk needs one.
 const HUNG: Duration = Duration::from_millis(5900);
+/// The time for an asynchronous cluster, whose failover may lose commits.
+const HUNG_IF_ASYNC: Duration = Duration::from_secs(15);
 /// The usual time is the median of this many flushes.
 const KEPT: usize = 5;
 /// A smaller change of the usual time is not worth a new report.
@@ -63,7 +65,8 @@ impl FlushWatch {
             // A report is up to a beat old, so the first change may be from before the test flush.
             self.advanced = (flushed, if running > FLUSH_EVERY { running } else { Duration::ZERO });
         }
-        let is_hung = running.saturating_sub(self.advanced.1) >= HUNG.max(suspicion);
+        let patience = if spec.is_asynchronous() { HUNG_IF_ASYNC } else { HUNG };
+        let is_hung = running.saturating_sub(self.advanced.1) >= patience.max(suspicion);
         let why = "a flush does not return; is the device suspended (`dmsetup info`), or does its disk hang?";
         let waited = (running >= STALLED_FLUSH * 3 / 2).then(|| Duration::from_secs(running.as_secs()));
         (self.shown.max(waited), is_hung.then(|| Trouble::Unwritable { why: why.to_string() }))

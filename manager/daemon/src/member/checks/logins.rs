@@ -9,7 +9,7 @@ use crate::member::periodic::Periodic;
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LoginResult;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::service::Logins;
+use pgstead_types::report::service::{LOGIN_TEST_EVERY, Logins, RARE_LOGIN_TEST_EVERY, login_test_interval};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Client, Verdict};
@@ -18,14 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How often a leader is tested. Each test costs it a process. Like the other intervals, it is a little below a whole number of beats.
-const LEADER_EVERY: Duration = Duration::from_millis(2900);
-/// The interval on a standby that has replayed nothing since, and in a microVM, where a login costs far more.
-const IDLE_EVERY: Duration = Duration::from_millis(14_900);
+/// Each interval is shortened by this much, so that a test is due at the probe's beat and not one beat later.
+const EARLY: Duration = Duration::from_millis(100);
 /// The interval while logins fail, so that the finding clears soon after the repair.
-const FAILED_EVERY: Duration = Duration::from_millis(900);
+const FAILED_EVERY: Duration = Duration::from_secs(1);
 /// How often the owner is tested. That also costs a TLS handshake and a SCRAM exchange.
-const OWNER_EVERY: Duration = Duration::from_millis(14_900);
+const OWNER_EVERY: Duration = Duration::from_secs(15);
 /// How long to wait after the owner's password was refused. Each refusal is a line in the server log, and may look like an attack.
 const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 
@@ -79,10 +77,10 @@ impl LoginWatch {
             }
             let every = match () {
                 () if has_failed => FAILED_EVERY,
-                () if (leads || now != self.tested) && !cluster.spec.is_in_vm() => LEADER_EVERY,
-                () => IDLE_EVERY,
+                () if leads || now != self.tested => login_test_interval(&cluster.spec),
+                () => RARE_LOGIN_TEST_EVERY,
             };
-            if self.test.is_due(every) {
+            if self.test.is_due(every.saturating_sub(EARLY)) {
                 self.tested = now;
                 let (instance, database, last) = (instance.clone(), cluster.spec.database.clone(), self.result.clone());
                 self.test.start(Some(wake), async move { instance.test_login(&database, last.as_ref()).await });
@@ -104,7 +102,8 @@ impl LoginWatch {
             && !password.expose().is_empty()
             && self.owner_refused_at.is_none_or(|at| Tick::now().since(at) >= REFUSED_OWNER_EVERY);
         self.owner_failure = self.owner_failure.take().filter(|_| may_try);
-        if may_try && self.owner_test.is_due(if self.owner_failure.is_some() { LEADER_EVERY } else { OWNER_EVERY }) {
+        let every = if self.owner_failure.is_some() { LOGIN_TEST_EVERY } else { OWNER_EVERY };
+        if may_try && self.owner_test.is_due(every.saturating_sub(EARLY)) {
             let (instance, host, password) = (instance.clone(), host.to_string(), password.clone());
             let (database, owner) = (spec.database.clone(), spec.owner.clone());
             self.owner_test.start(None, async move { instance.try_login(&host, &database, &owner, &password).await });

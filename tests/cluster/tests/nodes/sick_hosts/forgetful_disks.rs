@@ -1,6 +1,6 @@
 //! Tests of disks that return less WAL than they have flushed, and of a host that is cloned.
 
-use super::{commit, copy, count_rows, text, wait_until_true};
+use super::{commit, copy, count_rows, data_directory, text, wait_until_true};
 use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Phase;
@@ -10,10 +10,6 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use tokio_postgres::Client;
-
-async fn data_directory(root: &Client) -> anyhow::Result<PathBuf> {
-    Ok(text(root, "current_setting('data_directory')").await?.into())
-}
 
 /// Waits until the member's node has saved marks that include the commits so far.
 async fn wait_for_marks(bed: &Bed, node: usize, root: &Client) -> anyhow::Result<()> {

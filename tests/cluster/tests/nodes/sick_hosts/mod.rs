@@ -4,10 +4,11 @@
 use crate::support::{Bed, SOON, session};
 use anyhow::Context;
 use pgstead_cluster_tests::run_blocking;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio_postgres::Client;
 
 mod forgetful_disks;
+mod hung_files;
 mod sick_leaders;
 
 /// Runs statements as the owner, on the leader.
@@ -19,6 +20,10 @@ async fn commit(bed: &Bed, statements: &str) -> anyhow::Result<()> {
 
 async fn text(client: &Client, query: &str) -> anyhow::Result<String> {
     Ok(client.query_one(&format!("SELECT ({query})::text"), &[]).await?.get(0))
+}
+
+async fn data_directory(root: &Client) -> anyhow::Result<PathBuf> {
+    Ok(text(root, "current_setting('data_directory')").await?.into())
 }
 
 async fn count_rows(bed: &Bed) -> anyhow::Result<String> {

@@ -1,0 +1,99 @@
+//! Tests of a daemon whose reads or writes of one file hang or fail, while its Postgres works.
+
+use super::{commit, count_rows, data_directory};
+use crate::support::{Bed, LATER, SOON};
+use anyhow::{Context, ensure};
+use pgstead_cluster_tests::patroni::Program;
+use pgstead_cluster_tests::spawn_piped;
+use std::path::Path;
+
+const HANG: &str = "delay_enter=3600s";
+
+/// Only root may trace a process that is not its child. Without root, the test fails in CI and is skipped with a note elsewhere.
+fn may_trace() -> anyhow::Result<bool> {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        ensure!(std::env::var_os("CI").is_none(), "in CI this test must run: strace needs root");
+        eprintln!("NOT RUN: strace needs root");
+    }
+    Ok(is_root)
+}
+
+/// Applies `effect` to the daemon's system calls `calls` on `file`, until the result is dropped.
+async fn disturb(bed: &Bed, node: usize, file: &Path, calls: &str, effect: &str) -> anyhow::Result<Program> {
+    let daemon = bed.processes(node).into_iter().find(|process| process.role() == "daemon").context("no daemon")?;
+    let line = format!(
+        "--pdeathsig=KILL strace -f -qq -o /dev/null -P {} --trace={calls} --inject={calls}:{effect} --attach={}",
+        file.display(),
+        daemon.pid
+    );
+    let strace = Program(spawn_piped(Path::new("setpriv"), &Vec::from_iter(line.split(' ')))?);
+    let is_attached = async || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", daemon.pid)).unwrap_or_default();
+        if status.contains(&format!("TracerPid:\t{}\n", strace.0.id())) { Ok(()) } else { Err(status) }
+    };
+    bed.wait_for("strace is attached", SOON, is_attached).await?;
+    Ok(strace)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_report_is_not_renewed_is_replaced() -> anyhow::Result<()> {
+    if !may_trace()? {
+        return Ok(());
+    }
+    let bed = Bed::with_cluster(3).await?;
+    commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
+    let leader = bed.leader_node("app").await?;
+    let file = data_directory(&bed.superuser("app", "app").await?).await?.join("PG_VERSION");
+    let hang = disturb(&bed, leader, &file, "read", HANG).await?;
+    bed.leader_leaves("app", leader).await?;
+    commit(&bed, "INSERT INTO t VALUES (101)").await?;
+    drop(hang);
+    bed.wait_healthy("app", LATER).await?;
+    ensure!(count_rows(&bed).await? == "101");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_of_the_disk_is_named_and_the_data_serves_again_after_it() -> anyhow::Result<()> {
+    if !may_trace()? {
+        return Ok(());
+    }
+    let bed = Bed::with_cluster(1).await?;
+    commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
+    let file = data_directory(&bed.superuser("app", "app").await?).await?.join("PG_VERSION");
+    let failure = disturb(&bed, 1, &file, "read", "error=EIO").await?;
+    let said = bed.finding("app", "foreign_data").await?;
+    ensure!(said.contains("Input/output error") && said.contains("repair the storage"), "{said}");
+    drop(failure);
+    bed.wait_healthy("app", LATER).await?;
+    ensure!(count_rows(&bed).await? == "100");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_whose_data_dir_hangs_is_named_and_goes_on_recording() -> anyhow::Result<()> {
+    if !may_trace()? {
+        return Ok(());
+    }
+    let bed = Bed::with_cluster(3).await?;
+    let (client, leader) = (bed.client()?, bed.leader_node("app").await?);
+    let has_settled = async || {
+        let name = client.status().await.map_err(|error| error.to_string())?.controller.map(|it| it.name);
+        let node = bed.nodes().iter().find(|node| Some(&node.name) == name.as_ref() && node.number != leader);
+        node.map(|node| node.number).ok_or_else(|| format!("the controller is {name:?}"))
+    };
+    let controller = bed.wait_for("the controller has left the leader's node", SOON, has_settled).await?;
+    let are_named = async |expected: &[&str]| {
+        let nodes = client.nodes().await.map_err(|error| error.to_string())?;
+        let named = nodes.iter().filter(|node| node.findings.iter().any(|found| found.code == "data_dir_hangs"));
+        let names = Vec::from_iter(named.map(|node| node.name.as_str()));
+        if names == expected { Ok(()) } else { Err(format!("{names:?}")) }
+    };
+    let node = bed.node(controller);
+    let hang = disturb(&bed, controller, &node.data_dir().join("record/record.redb"), "fsync,fdatasync", HANG).await?;
+    bed.pgstead(&["cluster", "pause", "app", "--for", "2h"]).await?.output()?;
+    bed.wait_for("the node is named", SOON, async || are_named(&[node.name.as_str()]).await).await?;
+    drop(hang);
+    bed.wait_for("no node is named", SOON, async || are_named(&[]).await).await
+}
