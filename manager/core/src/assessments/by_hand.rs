@@ -117,7 +117,7 @@ impl Spared<'_> {
         }
         if cluster.holds_abandoned_data(report) {
             return Err(format!(
-                "the volume of {name} holds data that a forced failover gave up; save and remove that first"
+                "the volume of {name} holds old data with commits that the cluster may lack; save and remove that first"
             ));
         }
         let Some(storage) = observed.nodes.get(&member.node).and_then(|seen| seen.report.storage.as_ref()) else {

@@ -173,8 +173,8 @@ pub(crate) fn awaits_second_copy(
 pub(crate) fn no_intact_copy(cluster: &ClusterRecord, best: MemberId, range: WalRange) -> Finding {
     let text = format!(
         "no leader is elected: the WAL {range} may hold acknowledged commits, and no reachable member has an intact copy of it. Bring \
-         back another member, or restore from a backup. To give those commits up, save the member's pg_wal and run `pgstead cluster \
-         failover {} --to {} --accept-loss`",
+         back another member, or restore from a backup. To give those commits up, copy the member's data directory and run `pgstead \
+         cluster failover {} --to {} --accept-loss`",
         cluster.spec.name,
         name(cluster, best)
     );

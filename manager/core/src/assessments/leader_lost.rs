@@ -156,6 +156,15 @@ pub(crate) fn leader_seen<'a>(
             memory.hung = None;
             LeaderSeen::Unsure { until: standbys.next.map(|left| observed.now + left), finding }
         }
+        // A daemon that restarts has no session left, and cannot open one. No successor could be promoted without a login either.
+        PostgresSeen::Unresponsive { why } if service::all_refuse_logins(cluster, observed, policy, leader) => {
+            memory.hung = None;
+            let text = format!(
+                "the node of leader {name} cannot log in ({why}). The standbys refuse logins too, so no failover follows"
+            );
+            let finding = about(Finding::warning(FindingCode::LeaderUnresponsive, text));
+            LeaderSeen::Unsure { until: standbys.next.map(|left| observed.now + left), finding }
+        }
         // WAL senders keep running while backends hang on a disk or a lock. A standby that still receives messages therefore does not
         // prove that commits work.
         PostgresSeen::Unresponsive { why } => {
@@ -218,6 +227,7 @@ fn check_isolation<'a>(
     // A standby that asks for removed WAL cannot stream from this leader, however good the line is. It waits for its rebuild.
     let disconnected = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set)
         .filter(|member| super::health::lacks_wal(cluster, observed, policy, member.id).is_none())
+        .filter(|member| !service::receiver_awaits_disk(cluster, observed, policy, member.id))
         .count();
     // With `n` standbys in the sync set, commits stop only when `n - k + 1` are disconnected. With fewer, the leader is not replaced.
     if set.needed == 0 || disconnected < set.promises_needed() {

@@ -29,6 +29,34 @@ pub(crate) fn does_worse(cluster: &ClusterRecord, observed: &Observed, member: M
         && cluster.members.keys().filter_map(|id| observed.last(cluster, *id)).any(|it| does_better(&it.service))
 }
 
+/// Whether the leader and at least one standby refuse logins, and no standby accepts them.
+pub(crate) fn all_refuse_logins(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    leader: MemberId,
+) -> bool {
+    let logins = |member: MemberId| of(cluster, observed, policy, member);
+    let refuses = |member| logins(member).is_some_and(|it| matches!(it.logins, Some(Logins::Refused { .. })));
+    let mut standbys = cluster.members.keys().copied().filter(|member| *member != leader);
+    refuses(leader)
+        && standbys.clone().any(refuses)
+        && !standbys.any(|it| logins(it).is_some_and(ServiceSeen::logins_work))
+}
+
+/// A WAL receiver reads no message while it flushes, so its silence then says nothing about the leader.
+pub(crate) fn receiver_awaits_disk(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: MemberId,
+) -> bool {
+    observed.fresh(cluster, member, policy).is_some_and(|report| {
+        report.service.flushes_slower_than(STALLED_FLUSH)
+            && report.as_standby().and_then(|standby| standby.receiver).is_some_and(|receiver| receiver.streaming)
+    })
+}
+
 /// Why a leader that may still run cannot be expected to write a checkpoint and stop cleanly.
 pub(crate) fn why_sick(
     cluster: &ClusterRecord,

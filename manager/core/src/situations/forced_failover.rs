@@ -326,9 +326,9 @@ mod tests {
     fn a_former_leader_with_damaged_wal_is_retired_although_its_readable_wal_is_a_prefix() {
         let rebuilt = |unreadable_from| {
             let answer =
-                |name, lsn| PromiseAnswer { epoch: Epoch(2), incarnation: incarnation(name), position: at(2, lsn) };
+                |name, lsn| PromiseAnswer { epoch: Epoch(2), incarnation: incarnation(name, 1), position: at(2, lsn) };
             let marks = WalMarks {
-                incarnation: incarnation("a"),
+                incarnation: incarnation("a", 1),
                 postgres_major: 15,
                 flushed: at(2, 1000),
                 is_writer: true,

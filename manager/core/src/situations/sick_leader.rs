@@ -40,7 +40,8 @@ pub(super) fn hurry_switchover(
     Some(new_epoch::begin(cluster, observed, policy, reason, Some(to)))
 }
 
-/// Replaces a leader whose logins fail, if they work on a standby. Without any standby, it is restarted.
+/// Replaces a leader whose logins fail, if they work on a standby. A restart could not be undone: it ends the sessions that still work,
+/// and the promotion after it needs a login.
 pub(super) fn replace_refusing(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -63,10 +64,9 @@ pub(super) fn replace_refusing(
     let earlier = memory.service.refusing.filter(|(epoch, ..)| *epoch == cluster.epoch);
     let (_, since, flushed) =
         *memory.service.refusing.insert(earlier.unwrap_or((cluster.epoch, observed.now, primary.flushed)));
-    let is_general = matches!(own.logins, Some(Logins::Refused { is_general: true, .. }));
     let patience = if own.logins == Some(Logins::Hang) { policy.hung_patience } else { policy.refusal_patience };
     let others = cluster.members.keys().filter(|member| **member != leader && !cluster.is_stopped(**member));
-    let others = Vec::from_iter(others.filter_map(|member| observed.fresh(cluster, *member, policy)));
+    let others = others.filter_map(|member| observed.fresh(cluster, *member, policy));
     // A standby that has not replayed the cause yet proves nothing.
     let does_better = |report: &&MemberReport| {
         report.service.logins_work()
@@ -74,7 +74,7 @@ pub(super) fn replace_refusing(
             && health::is_healthy(cluster, observed, policy, report.member)
             && !cluster.is_barred(report.member)
     };
-    let better = Vec::from_iter(others.iter().copied().filter(does_better).map(|report| report.member));
+    let better = Vec::from_iter(others.filter(does_better).map(|report| report.member));
     let known = memory.service.better.filter(|(member, _)| earlier.is_some() && better.contains(member));
     memory.service.better = known.or(better.first().map(|member| (*member, observed.now)));
     // That standby's result may be from before it replayed the cause, so it must last until its next test.
@@ -82,11 +82,8 @@ pub(super) fn replace_refusing(
     if observed.now < until {
         return Plan::default().until(until);
     }
-    let helps = match others.is_empty() {
-        true => is_general,
-        // A failover could lose commits of an asynchronous cluster.
-        false => !better.is_empty() && !lease::is_asynchronous(cluster),
-    };
+    // A failover could lose commits of an asynchronous cluster.
+    let helps = !better.is_empty() && !lease::is_asynchronous(cluster);
     // If the last leader was left for this reason and its successor has never done better, the cause goes along with the leader.
     let was_in_vain = memory.service.left_for_logins.is_some_and(|epoch| epoch < cluster.epoch);
     if !helps || was_in_vain || pause::kept_leader(cluster, observed).is_some() {

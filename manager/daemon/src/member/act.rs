@@ -26,9 +26,10 @@ impl MemberTask {
             Step::Fence | Step::StopCleanly | Step::Convert | Step::TakeDelta | Step::EnableChecksums => {
                 self.watch.note_planned_stop()
             }
+            Step::Clone => self.watch.note_copy(),
             _ => {}
         }
-        let begun = Tick::now();
+        let (begun, incarnation) = (Tick::now(), seen.incarnation());
         let down = matches!(seen.postgres, PostgresSeen::Down { .. });
         seen.working = Some(Working { step, elapsed_ms: 0, attempt, percent: None, error: None });
         self.reports.put(seen);
@@ -80,6 +81,9 @@ impl MemberTask {
                 if !has_begun {
                     self.backoff.put_off(step, error, Tick::now());
                     return self.observer.forget_probe();
+                }
+                if let Some(incarnation) = incarnation.filter(|_| step == Step::StartStandby) {
+                    self.watch.note_failed_start(incarnation, &error);
                 }
                 self.backoff.failed(step, error, Tick::now());
                 // The file system may have become read-only after an I/O error. With Postgres down, opening the volume again remounts it.

@@ -41,45 +41,9 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
             if tasks.contains_key(&member.id) {
                 continue;
             }
-            match task(&context, &reports, &now, cluster, member).await {
-                Ok(task) => {
-                    let keeper = LeaseKeeper {
-                        cluster: cluster.id,
-                        member: member.id,
-                        consensus: context.consensus.clone(),
-                        instance: task.instance.clone(),
-                        reports: reports.clone(),
-                        peers: context.peers.clone(),
-                        leases: context.leases.clone(),
-                    };
-                    tasks::spawn(keeper.run(stop.clone()));
-                    let grower = Grower {
-                        cluster: cluster.id,
-                        member: member.id,
-                        consensus: context.consensus.clone(),
-                        storage: context.storage.clone(),
-                        growth: task.growth.clone(),
-                    };
-                    tasks::spawn(grower.run(stop.clone()));
-                    let memory = MemoryKeeper {
-                        cluster: cluster.id,
-                        member: member.id,
-                        consensus: context.consensus.clone(),
-                        groups: context.groups.clone(),
-                        instance: task.instance.clone(),
-                        status: task.memory.clone(),
-                    };
-                    tasks::spawn(memory.run(stop.clone()));
-                    let probe = ServiceProbe {
-                        cluster: cluster.id,
-                        member: member.id,
-                        context: context.clone(),
-                        instance: task.instance.clone(),
-                        reports: reports.clone(),
-                    };
-                    tasks::spawn(probe.run(stop.clone()));
-                    tasks.insert(member.id, tasks::spawn(task.run(stop.clone())));
-                }
+            let opened = task(&context, &reports, &now, cluster, member).await;
+            match opened.and_then(|task| start(task, &stop)) {
+                Ok(task) => drop(tasks.insert(member.id, task)),
                 Err(error) => {
                     all_started = false;
                     tracing::error!(cluster = %cluster.spec.name, member = %member.name, "cannot manage the member: {error:#}");
@@ -94,6 +58,43 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
             () = tokio::time::sleep(retry) => {}
         }
     }
+}
+
+/// Starts the member's loop, and the tasks that must go on while that loop hangs or runs a long step.
+fn start(task: MemberTask, stop: &watch::Receiver<bool>) -> anyhow::Result<JoinHandle<()>> {
+    let (cluster, member, context) = (task.cluster, task.member, task.context.clone());
+    let keeper = LeaseKeeper {
+        cluster,
+        member,
+        consensus: context.consensus.clone(),
+        instance: task.instance.clone(),
+        reports: task.reports.clone(),
+        peers: context.peers.clone(),
+        leases: context.leases.clone(),
+    };
+    let grower = Grower {
+        cluster,
+        member,
+        consensus: context.consensus.clone(),
+        storage: context.storage.clone(),
+        growth: task.growth.clone(),
+    };
+    let memory = MemoryKeeper {
+        cluster,
+        member,
+        consensus: context.consensus.clone(),
+        groups: context.groups.clone(),
+        instance: task.instance.clone(),
+        status: task.memory.clone(),
+    };
+    let probe =
+        ServiceProbe { cluster, member, context, instance: task.instance.clone(), reports: task.reports.clone() };
+    let task = tasks::spawn_on_own_thread("member", task.run(stop.clone())).context("cannot start a thread for it")?;
+    tasks::spawn(keeper.run(stop.clone()));
+    tasks::spawn(grower.run(stop.clone()));
+    tasks::spawn(memory.run(stop.clone()));
+    tasks::spawn(probe.run(stop.clone()));
+    Ok(task)
 }
 
 /// Removes the cgroups of members that are no longer on this node.

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Connection, NoTls};
 
 /// The `application_name` of test logins, as shown in `pg_stat_activity` and in the server log.
@@ -33,8 +34,9 @@ pub enum LoginResult {
     RoleRefused,
     /// The login failed for another reason. The text is Postgres' error message.
     Fails(String),
-    /// The test login proves nothing: Postgres did not answer, had no free connection, or was shutting down. Other checks report these
-    /// states.
+    /// The server, the database or the role has no free connection. The text is Postgres' error message.
+    Full(String),
+    /// The test login proves nothing: Postgres did not answer, or was shutting down. Other checks report these states.
     Unknown,
 }
 
@@ -59,6 +61,7 @@ where
     match error.code().code().get(..2) {
         // SQLSTATE class 28: invalid authorization.
         Some("28") => LoginResult::RoleRefused,
+        _ if *error.code() == SqlState::TOO_MANY_CONNECTIONS => LoginResult::Full(error.message().into()),
         // The SQLSTATE classes for connection exceptions, insufficient resources and operator intervention.
         Some("08" | "53" | "57") => LoginResult::Unknown,
         _ => LoginResult::Fails(

@@ -32,9 +32,11 @@ const LOCK_HOLDER: &str = "SELECT format('%s %s it on %s', coalesce('the backend
     WHERE locker.mode = 'AccessExclusiveLock' AND locker.relation < 16384 AND NOT waiter.granted \
     AND waiter.pid IS DISTINCT FROM locker.pid ORDER BY locker.granted DESC LIMIT 1";
 
-/// How far the WAL is flushed, if a process of the primary is writing or syncing it. Postgres 17 has changed the case of these names.
-const FLUSH_UNDER_WAY: &str = "SELECT pg_current_wal_flush_lsn()::text WHERE NOT pg_is_in_recovery() AND EXISTS \
-    (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync'))";
+/// How far the WAL is flushed, if a process is writing or syncing it. Postgres 17 has changed the case of these names. Before Postgres 18,
+/// a WAL receiver's write has no wait event.
+const FLUSH_UNDER_WAY: &str = "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_flush_lsn() END)::text \
+    WHERE EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE (wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync')) \
+    OR (backend_type = 'walreceiver' AND wait_event IS NULL))";
 const FLUSH_ASKED_EVERY: Duration = Duration::from_millis(250);
 /// Another check may hang on the same disk. The kept connection is then missing until the next probe.
 const UNANSWERED_MAX: u32 = 12;
@@ -111,7 +113,7 @@ impl Instance {
         holder.into_iter().next().flatten()
     }
 
-    /// Returns when the primary's current flush of its WAL has ended, or Postgres cannot be asked. One file may hang while the rest of
+    /// Returns when Postgres' current flush of its WAL has ended, or Postgres cannot be asked. One file may hang while the rest of
     /// its disk works.
     pub async fn await_wal_flush(&self) {
         let ask = async || {

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::observed::testing::{World, lag, member, world};
+use pgstead_types::record::ClusterChange;
+use std::time::Duration;
 
 fn refusing(names: &[&str]) -> World {
     let refused = Logins::Refused { why: "no such database".into(), is_general: false };
@@ -25,4 +27,39 @@ fn a_leader_with_a_failed_disk_is_replaced_unless_only_the_standbys_refuse_login
 fn a_switchover_stays_a_planned_one_if_all_members_lack_the_database() {
     let why = |world: World| why_sick(&world.record, &world.observed, &world.policy, member("a"));
     assert_eq!([why(refusing(&["a", "b", "c"])), why(refusing(&["a"]))], [None, Some("its logins fail")]);
+}
+
+fn begins_epoch_within_a_minute(mut world: World) -> bool {
+    world.decide();
+    matches!(world.later(Duration::from_secs(60)).decide().change, Some(ClusterChange::BeginEpoch { .. }))
+}
+
+#[test]
+fn a_leader_that_its_restarted_daemon_cannot_log_in_to_is_left_only_for_a_standby_that_takes_logins() {
+    let is_left = |names| {
+        let unseen = PostgresSeen::Unresponsive { why: "FATAL".into() };
+        begins_epoch_within_a_minute(refusing(names).report("a", |report| report.postgres = unseen))
+    };
+    assert_eq!([is_left(&["a", "b", "c"][..]), is_left(&["a", "b"][..])], [false, true]);
+}
+
+#[test]
+fn standbys_that_hear_nothing_while_their_disks_hang_do_not_depose_the_leader() {
+    let is_left = |flush_us| {
+        begins_epoch_within_a_minute(["a", "b", "c"].into_iter().fold(refusing(&[]), |world, name| {
+            let world = world.report(name, |report| report.service.flush_us = Some(flush_us));
+            if name == "a" {
+                world
+            } else {
+                world.on_standby(name, |it| it.receiver.as_mut().unwrap().silent_ms = 9000)
+            }
+        }))
+    };
+    assert_eq!([is_left(3_000_000), is_left(100)], [false, true]);
+}
+
+#[test]
+fn a_leader_without_a_standby_keeps_its_sessions_although_it_refuses_logins() {
+    let refused = Logins::Refused { why: "FATAL".into(), is_general: true };
+    assert!(!begins_epoch_within_a_minute(world().leader("a").report("a", |it| it.service.logins = Some(refused))));
 }

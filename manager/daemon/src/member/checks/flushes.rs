@@ -46,7 +46,9 @@ impl FlushWatch {
         }
         if self.flush.is_due(FLUSH_EVERY) {
             // Under a limit of writes, one large flush of Postgres may take seconds on a sound disk.
-            let (instance, asks_postgres) = (instance.clone(), seen.as_primary().is_some() && spec.io_limits.is_none());
+            let streams = seen.as_standby().and_then(|standby| standby.receiver).is_some_and(|it| it.streaming);
+            let asks_postgres = (seen.as_primary().is_some() || streams) && spec.io_limits.is_none();
+            let instance = instance.clone();
             self.flush.start(Some(wake), async move {
                 let time = instance.time_flush().await.ok();
                 if asks_postgres && let Ok(postgres) = instance.on_host() {

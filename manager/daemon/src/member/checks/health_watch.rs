@@ -125,6 +125,17 @@ impl HealthWatch {
         }
     }
 
+    /// A start that finds no checkpoint never comes to replay, which shows all other damage of the WAL. `error` ends with the server log.
+    pub fn note_failed_start(&mut self, of: Incarnation, error: &str) {
+        if lacks_checkpoint(error) {
+            self.stuck = Some((of, "the WAL of its last checkpoint is damaged or missing; check its disk".to_string()));
+        }
+    }
+    /// The crashes of the old data say nothing about a new copy.
+    pub fn note_copy(&mut self) {
+        self.starts.clear();
+    }
+
     /// Returns the troubles, which the agent reads. Queries and writes run in the background. `source` gives the address and credentials for connecting to an upstream.
     pub async fn look(
         &mut self,
@@ -273,6 +284,13 @@ impl HealthWatch {
     }
 }
 
+/// The log may also hold earlier starts, and the refusals of logins during this one.
+fn lacks_checkpoint(log: &str) -> bool {
+    let is_cause =
+        |line: &&str| (line.contains("FATAL") || line.contains("PANIC")) && !line.contains("database system is");
+    log.lines().rfind(is_cause).is_some_and(|line| line.contains("could not locate a valid checkpoint record"))
+}
+
 impl Storage {
     fn look(&mut self, instance: &Arc<AnyInstance>) -> Option<Trouble> {
         match self.check.take() {
@@ -310,6 +328,14 @@ mod tests {
         };
         assert!(is_starved(true, 0));
         assert!(!is_starved(false, 0) && !is_starved(true, 12));
+    }
+
+    #[test]
+    fn only_the_cause_of_the_last_failed_start_counts() {
+        let damaged =
+            "PANIC:  could not locate a valid checkpoint record\nFATAL:  the database system is starting up\n";
+        assert!(lacks_checkpoint(damaged));
+        assert!(!lacks_checkpoint(&format!("{damaged}FATAL:  could not access file \"missing\"")));
     }
 
     #[test]

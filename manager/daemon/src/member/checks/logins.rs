@@ -13,6 +13,7 @@ use pgstead_types::report::service::{LOGIN_TEST_EVERY, Logins, RARE_LOGIN_TEST_E
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Client, Verdict};
+use pgstead_types::spec::gateway::PoolMode;
 use pgstead_types::{Finding, FindingCode, Lsn, Tick};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,8 @@ const EARLY: Duration = Duration::from_millis(100);
 const FAILED_EVERY: Duration = Duration::from_secs(1);
 /// How often the owner is tested. That also costs a TLS handshake and a SCRAM exchange.
 const OWNER_EVERY: Duration = Duration::from_secs(15);
+/// A peak of connections counts as a failure once it has lasted for this many tests.
+const FULL_TESTS_MIN: u32 = 3;
 /// How long to wait after the owner's password was refused. Each refusal is a line in the server log, and may look like an attack.
 const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 
@@ -36,6 +39,8 @@ pub struct LoginWatch {
     owner_test: Periodic<LoginResult>,
     owner_refused_at: Option<Tick>,
     owner_failure: Option<String>,
+    /// Postgres' last message, and the number of the owner's tests in a row that have found no free connection.
+    owner_finds_full: Option<(String, u32)>,
 }
 
 impl LoginWatch {
@@ -61,11 +66,8 @@ impl LoginWatch {
         if let Some(result) = self.test.take() {
             self.result = result;
         }
-        match self.owner_test.take() {
-            Some(LoginResult::Works) => self.owner_failure = None,
-            Some(LoginResult::Fails(why)) => self.owner_failure = Some(why),
-            Some(LoginResult::RoleRefused) => (self.owner_failure, self.owner_refused_at) = (None, Some(Tick::now())),
-            Some(LoginResult::Unknown) | None => {}
+        if let Some(result) = self.owner_test.take() {
+            self.note_owner(result, &cluster.spec);
         }
         let has_failed = !matches!(self.result, None | Some(Logins::Work | Logins::ReadOnly));
         // During a change of leader, the steps and the clients need the processor.
@@ -87,7 +89,7 @@ impl LoginWatch {
             }
         }
         if !leads || !cluster.is_confirmed() {
-            self.owner_failure = None;
+            (self.owner_failure, self.owner_finds_full) = (None, None);
             return (self.result.clone(), None);
         }
         if is_calm && self.result.is_some() && !has_failed {
@@ -96,13 +98,28 @@ impl LoginWatch {
         (self.result.clone(), self.finding(cluster).map(|it| it.on_cluster(cluster.id).on_member(seen.member)))
     }
 
+    fn note_owner(&mut self, result: LoginResult, spec: &ClusterSpec) {
+        let fulls = self.owner_finds_full.take().map_or(0, |(_, tests)| tests);
+        match result {
+            LoginResult::Full(why) if !has_pools(spec) => {
+                (self.owner_failure, self.owner_finds_full) = (None, Some((why, fulls.saturating_add(1))));
+            }
+            LoginResult::Works | LoginResult::Full(_) => self.owner_failure = None,
+            LoginResult::Fails(why) => self.owner_failure = Some(why),
+            LoginResult::RoleRefused => (self.owner_failure, self.owner_refused_at) = (None, Some(Tick::now())),
+            LoginResult::Unknown => {}
+        }
+    }
+
     fn test_owner(&mut self, host: &str, instance: &Arc<AnyInstance>, cluster: &ClusterRecord) {
         let (spec, password) = (&cluster.spec, &cluster.secrets.owner_password);
         let may_try = admits_owner(spec, host)
             && !password.expose().is_empty()
             && self.owner_refused_at.is_none_or(|at| Tick::now().since(at) >= REFUSED_OWNER_EVERY);
         self.owner_failure = self.owner_failure.take().filter(|_| may_try);
-        let every = if self.owner_failure.is_some() { LOGIN_TEST_EVERY } else { OWNER_EVERY };
+        self.owner_finds_full = self.owner_finds_full.take().filter(|_| may_try);
+        let has_failed = self.owner_failure.is_some() || self.owner_finds_full.is_some();
+        let every = if has_failed { LOGIN_TEST_EVERY } else { OWNER_EVERY };
         if may_try && self.owner_test.is_due(every.saturating_sub(EARLY)) {
             let (instance, host, password) = (instance.clone(), host.to_string(), password.clone());
             let (database, owner) = (spec.database.clone(), spec.owner.clone());
@@ -113,15 +130,27 @@ impl LoginWatch {
     fn finding(&self, cluster: &ClusterRecord) -> Option<Finding> {
         let (name, database) = (&cluster.spec.name, &cluster.spec.database);
         let correct = "Correct the setting, or restore the database's name or access";
-        let leave = format!("If no failover follows, run `pgstead cluster switchover {name}`");
+        let leave = match cluster.members.len() {
+            1 => format!("Open sessions go on. Remove the cause, or try `pgstead cluster restart {name}`"),
+            _ => format!("If a standby takes logins and no failover follows, run `pgstead cluster switchover {name}`"),
+        };
         let text = match (&self.result, &self.owner_failure) {
             (Some(Logins::Refused { why, is_general: true }), _) => format!("{why}. {leave}"),
             (Some(Logins::Hang), _) => format!("the logins get no answer. {leave}"),
             (Some(Logins::Refused { why, .. }), _) | (_, Some(why)) => format!("{why}. {correct}"),
-            _ => return None,
+            _ => {
+                let (why, _) = self.owner_finds_full.as_ref().filter(|(_, tests)| *tests >= FULL_TESTS_MIN)?;
+                format!("{why}. Close idle sessions, use a connection pool, or raise that limit")
+            }
         };
         Some(Finding::error(FindingCode::LoginFails, format!("clients cannot log in to database {database}: {text}")))
     }
+}
+
+/// A gateway's pools may hold every connection, and still serve new clients.
+fn has_pools(spec: &ClusterSpec) -> bool {
+    let of_roles = spec.roles.values().filter_map(|role| role.limits().pool);
+    of_roles.chain([spec.gateway.pool]).any(|mode| mode == PoolMode::Transaction)
 }
 
 /// Whether the rules for clients let the owner log in from this host with its recorded password. A refused test would fill the server log,
@@ -136,6 +165,23 @@ fn admits_owner(spec: &ClusterSpec, host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_tests_in_a_row_count_as_a_lasting_lack_of_connections_and_none_counts_with_pools() {
+        let count = |pool, results: &[bool]| {
+            let (mut watch, mut spec) = (LoginWatch::default(), ClusterSpec::named("app"));
+            spec.gateway.pool = pool;
+            for is_full in results {
+                watch.note_owner(
+                    if *is_full { LoginResult::Full("too many".into()) } else { LoginResult::Works },
+                    &spec,
+                );
+            }
+            watch.owner_finds_full.map(|(_, tests)| tests)
+        };
+        assert_eq!(count(PoolMode::Session, &[true, true, false, true, true]), Some(2));
+        assert_eq!(count(PoolMode::Transaction, &[true, true, true]), None);
+    }
 
     #[test]
     fn the_owner_is_tried_only_if_the_rules_admit_its_password_from_this_host() {

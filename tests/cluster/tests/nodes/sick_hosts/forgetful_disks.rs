@@ -54,6 +54,26 @@ async fn a_damaged_only_copy_leads_only_by_force_and_keeps_the_rows_before_the_d
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_whose_checkpoint_record_is_damaged_is_rebuilt() -> anyhow::Result<()> {
+    let mut bed = Bed::with_cluster(3).await?;
+    commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
+    let (leader, root) = (bed.leader_node("app").await?, bed.superuser("app", "app").await?);
+    root.batch_execute("CHECKPOINT").await?;
+    let place = "SELECT * FROM pg_walfile_name_offset((pg_control_checkpoint()).checkpoint_lsn)";
+    let place = root.query_one(place, &[]).await?;
+    let segment = data_directory(&root).await?.join("pg_wal").join(place.get::<_, &str>(0));
+    commit(&bed, "INSERT INTO t SELECT generate_series(101, 300)").await?;
+    bed.kill_node(leader)?;
+    let offset = u64::try_from(place.get::<_, i32>(1))?;
+    fs::OpenOptions::new().write(true).open(segment)?.write_all_at(b"not what was written", offset)?;
+    bed.leader_leaves("app", leader).await?;
+    bed.start_daemon(leader)?;
+    bed.wait_healthy("app", LATER).await?;
+    ensure!(count_rows(&bed).await? == "300");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_a_restored_host_has_cost_are_reported_and_can_be_read_from_the_kept_data() -> anyhow::Result<()> {
     let setup = Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;

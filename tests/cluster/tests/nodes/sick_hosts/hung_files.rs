@@ -1,8 +1,9 @@
-//! Tests of a daemon whose reads or writes of one file hang or fail, while its Postgres works.
+//! Tests of single processes whose reads or writes hang or fail, while the rest of their host works.
 
 use super::{commit, count_rows, data_directory};
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
+use pgstead_api::view::Health;
 use pgstead_cluster_tests::patroni::Program;
 use pgstead_cluster_tests::spawn_piped;
 use std::path::Path;
@@ -21,15 +22,16 @@ fn may_trace() -> anyhow::Result<bool> {
 
 /// Applies `effect` to the daemon's system calls `calls` on `file`, until the result is dropped.
 async fn disturb(bed: &Bed, node: usize, file: &Path, calls: &str, effect: &str) -> anyhow::Result<Program> {
-    let daemon = bed.processes(node).into_iter().find(|process| process.role() == "daemon").context("no daemon")?;
-    let line = format!(
-        "--pdeathsig=KILL strace -f -qq -o /dev/null -P {} --trace={calls} --inject={calls}:{effect} --attach={}",
-        file.display(),
-        daemon.pid
-    );
+    trace(bed, node, "daemon", &format!("-P {} --trace={calls} --inject={calls}:{effect}", file.display())).await
+}
+
+async fn trace(bed: &Bed, node: usize, role: &str, options: &str) -> anyhow::Result<Program> {
+    let process = bed.processes(node).into_iter().find(|process| process.role() == role);
+    let pid = process.with_context(|| format!("node {node} has no {role}"))?.pid;
+    let line = format!("--pdeathsig=KILL strace -f -qq -o /dev/null {options} --attach={pid}");
     let strace = Program(spawn_piped(Path::new("setpriv"), &Vec::from_iter(line.split(' ')))?);
     let is_attached = async || {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", daemon.pid)).unwrap_or_default();
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         if status.contains(&format!("TracerPid:\t{}\n", strace.0.id())) { Ok(()) } else { Err(status) }
     };
     bed.wait_for("strace is attached", SOON, is_attached).await?;
@@ -46,6 +48,8 @@ async fn a_leader_whose_report_is_not_renewed_is_replaced() -> anyhow::Result<()
     let leader = bed.leader_node("app").await?;
     let file = data_directory(&bed.superuser("app", "app").await?).await?.join("PG_VERSION");
     let hang = disturb(&bed, leader, &file, "read", HANG).await?;
+    let said = bed.finding("app", "leader_unresponsive").await?;
+    ensure!(said.contains("has not been able to observe it"), "{said}");
     bed.leader_leaves("app", leader).await?;
     commit(&bed, "INSERT INTO t VALUES (101)").await?;
     drop(hang);
@@ -96,4 +100,25 @@ async fn a_controller_whose_data_dir_hangs_is_named_and_goes_on_recording() -> a
     bed.wait_for("the node is named", SOON, async || are_named(&[node.name.as_str()]).await).await?;
     drop(hang);
     bed.wait_for("no node is named", SOON, async || are_named(&[]).await).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_stays_while_the_writes_of_both_wal_receivers_hang() -> anyhow::Result<()> {
+    if !may_trace()? {
+        return Ok(());
+    }
+    let bed = Bed::with_cluster(3).await?;
+    let writers = bed.writers().await?;
+    let (leader, epoch) = (bed.leader_node("app").await?, bed.client()?.cluster("app").await?.epoch);
+    let (options, mut hangs) = (format!("--trace=pwrite64 --inject=pwrite64:{HANG}"), Vec::new());
+    for standby in (1..=3).filter(|node| *node != leader) {
+        hangs.push(trace(&bed, standby, "walreceiver", &options).await?);
+    }
+    for standby in (1..=3).filter(|node| *node != leader) {
+        bed.finding_on("app", standby, "storage_unwritable").await?;
+    }
+    bed.health("app", Health::WritesWait).await?;
+    drop(hangs);
+    ensure!(bed.wait_healthy("app", LATER).await?.epoch == epoch);
+    bed.nothing_is_lost(writers).await.map(drop)
 }

@@ -97,3 +97,16 @@ async fn one_command_leaves_a_leader_that_takes_no_login_or_does_not_answer() ->
     bed.pgstead(&["cluster", "resume", "app"]).await?.output()?;
     bed.nothing_is_lost(writers).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_whose_owner_gets_no_connection_is_not_healthy_and_keeps_its_leader() -> anyhow::Result<()> {
+    let bed = Bed::with_cluster(3).await?;
+    let (root, epoch) = (bed.superuser("app", "app").await?, bed.client()?.cluster("app").await?.epoch);
+    root.batch_execute("ALTER DATABASE app CONNECTION LIMIT 0").await?;
+    let said = bed.finding("app", "login_fails").await?;
+    ensure!(said.contains("too many connections for database"), "{said}");
+    bed.health("app", Health::WritesWait).await?;
+    root.batch_execute("ALTER DATABASE app CONNECTION LIMIT -1").await?;
+    ensure!(bed.wait_healthy("app", LATER).await?.epoch == epoch);
+    Ok(())
+}
