@@ -117,8 +117,8 @@ drivers: ## Try the printed connection strings on the real drivers, against real
 switchovers: ## Switch over 100 times while the real drivers write, and expect no error (SWITCHOVERS=n for another number)
 	@TRY=tests/drivers/switchovers/try.sh tests/drivers/run.sh $(LOCKED)
 
-# The earlier releases: 0.1.0, 0.2.0, and a later build that calls itself 0.2.0 too.
-FROM ?= 2d6163f bce2dfa d7676c0c
+# The earlier releases: 0.1.0, 0.2.0, a later build that calls itself 0.2.0 too, and 1.0.0.
+FROM ?= 2d6163f bce2dfa d7676c0c 7e279fe6
 .PHONY: upgrade
 upgrade: ## Upgrade a deployment of each commit in FROM to this build, host by host, while clients write
 	@scripts/setup.sh build postgres
@@ -165,7 +165,7 @@ BODIES ?=
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@$(BUILD_DEBUG) --quiet --bin vm --bin vm-guest
-	@$(if $(filter all mesh%,$(BODIES)),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
+	@$(if $(filter all mesh% power%,$(BODIES)),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
 	@target/debug/vm $(BODIES)
 
 .PHONY: verify

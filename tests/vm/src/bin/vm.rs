@@ -9,15 +9,17 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 const COMMON: &str = "common.sh";
+const THREE_HOSTS: &str = "three-hosts.sh";
 const UNIT: &str = "pgstead.service";
 /// The tests that run by default, split over two virtual machines. Each test keeps only one processor busy.
 const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// The test scripts that run in a virtual machine, each with the number of disks that it needs and the size of each disk in GiB.
-const SCRIPTS: [(&str, usize, u64); 12] = [
+const SCRIPTS: [(&str, usize, u64); 13] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
+    (POWER_CUTS, 3, 4),
     ("pool-repair.sh", 3, 6),
     ("io-limits.sh", 2, 8),
     ("cpu-shares.sh", 1, 8),
@@ -29,7 +31,8 @@ const SCRIPTS: [(&str, usize, u64); 12] = [
     (MESH, 1, 1),
     (UPGRADE, 2, 8),
 ];
-/// It runs the release build. Three debug daemons fill two emulated processors, so that WAL receivers time out without any fault.
+const POWER_CUTS: &str = "power-cuts.sh";
+/// It runs the release build, like `POWER_CUTS`. Three debug daemons fill two emulated processors, so that WAL receivers time out without any fault.
 const MESH: &str = "mesh.sh";
 const UPGRADE: &str = "major-upgrade.sh";
 /// The files that only that script needs, each with its directory in the repository.
@@ -99,8 +102,16 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
         Job {
             run: format!("exec /payload/{script}"),
             programs: [
-                ("pgstead", own.with_file_name(if script == MESH { "../release/pgstead" } else { "pgstead" })),
+                (
+                    "pgstead",
+                    own.with_file_name(if [MESH, POWER_CUTS].contains(&script) {
+                        "../release/pgstead"
+                    } else {
+                        "pgstead"
+                    }),
+                ),
                 (COMMON, scripts.join(COMMON)),
+                (THREE_HOSTS, scripts.join(THREE_HOSTS)),
                 (UNIT, scripts.join("../../../packaging/systemd").join(UNIT)),
                 (script, scripts.join(script)),
             ]
