@@ -131,7 +131,7 @@ impl LoginWatch {
         let (name, database) = (&cluster.spec.name, &cluster.spec.database);
         let correct = "Correct the setting, or restore the database's name or access";
         let leave = match cluster.members.len() {
-            1 => format!("Open sessions go on. Remove the cause, or try `pgstead cluster restart {name}`"),
+            1 => format!("Remove the cause. `pgstead cluster restart {name}` may help, but ends open sessions"),
             _ => format!("If a standby takes logins and no failover follows, run `pgstead cluster switchover {name}`"),
         };
         let text = match (&self.result, &self.owner_failure) {
