@@ -106,7 +106,7 @@ pub(crate) fn choice(
     cluster: &ClusterRecord,
     promises: &Promises,
     chosen: PromiseAnswer,
-    must_rebuild: &BTreeSet<MemberId>,
+    (must_rebuild, replays): (&BTreeSet<MemberId>, &dyn Fn(MemberId) -> bool),
     neighbours: &BTreeSet<MemberId>,
     possible_loss: Option<PossibleLoss>,
 ) -> ClusterChange {
@@ -133,7 +133,9 @@ pub(crate) fn choice(
         members.clear();
     }
     let mut rebuild = Vec::new();
-    if members.len() < usize::from(needed) {
+    let is_short = members.len() < usize::from(needed);
+    // A standby that `replays` its own WAL cannot stream yet. It stays in the set, and may still be the first to confirm.
+    if members.iter().filter(|standby| !replays(standby.member)).count() < usize::from(needed) {
         for member in cluster.members.values().filter(|member| member.id != chosen.incarnation.member) {
             if members.contains(&member.current()) || neighbours.contains(&member.id) {
                 continue;
@@ -144,6 +146,8 @@ pub(crate) fn choice(
             if must_rebuild.contains(&member.id) || promises.contains_key(&incarnation) {
                 incarnation.number = cluster.next_incarnation(member);
                 rebuild.push(member.id);
+            } else if !is_short {
+                continue;
             }
             members.insert(incarnation);
         }

@@ -29,7 +29,8 @@ pub(crate) fn does_worse(cluster: &ClusterRecord, observed: &Observed, member: M
         && cluster.members.keys().filter_map(|id| observed.last(cluster, *id)).any(|it| does_better(&it.service))
 }
 
-/// Whether the leader and at least one standby refuse logins, and no standby accepts them.
+/// Whether the leader and at least one standby refuse even pgstead's own logins, and no standby accepts any. A database that was renamed
+/// does not count: pgstead can still observe and promote such members.
 pub(crate) fn all_refuse_logins(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -37,7 +38,8 @@ pub(crate) fn all_refuse_logins(
     leader: MemberId,
 ) -> bool {
     let logins = |member: MemberId| of(cluster, observed, policy, member);
-    let refuses = |member| logins(member).is_some_and(|it| matches!(it.logins, Some(Logins::Refused { .. })));
+    let refuses =
+        |member| logins(member).is_some_and(|it| matches!(it.logins, Some(Logins::Refused { is_general: true, .. })));
     let mut standbys = cluster.members.keys().copied().filter(|member| *member != leader);
     refuses(leader)
         && standbys.clone().any(refuses)

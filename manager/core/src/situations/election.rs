@@ -2,7 +2,7 @@
 //! members.
 
 use super::new_epoch::{begin, hold};
-use super::{change_leader, fetch_wal, forced_failover, never_leads, switchover};
+use super::{change_leader, fetch_wal, forced_failover, never_leads, promotion, switchover};
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::pause;
@@ -196,7 +196,10 @@ pub(crate) fn plan(
     rebuild.extend(forked_early);
     let loss = lease::possible_loss(cluster, memory, &promises, chosen);
     let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
-    let mut change = choice(cluster, &promises, chosen, &rebuild, &neighbours, loss);
+    // A copy costs more than a rewind, so it is ordered for a slow standby only after one epoch has waited for that standby in vain.
+    let has_waited = reason == EpochReason::SyncSetChange && cluster.configs.len() > 1;
+    let replays = |member| has_waited && promotion::must_replay_first(cluster, observed, policy, member);
+    let mut change = choice(cluster, &promises, chosen, (&rebuild, &replays), &neighbours, loss);
     if let ClusterChange::Choose { sync_set, .. } = &mut change
         && sync_set.needed > 0
     {

@@ -292,7 +292,12 @@ fn awaiting_confirmation(
     Plan::wait(Finding::info(FindingCode::AwaitingConfirmation, text).on_cluster(cluster.id).on_member(leader))
 }
 
-fn must_replay_first(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
+pub(super) fn must_replay_first(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: MemberId,
+) -> bool {
     let standby = observed.fresh(cluster, member, policy).and_then(|report| report.as_standby());
     standby.is_some_and(|standby| standby.receiver.is_none() && is_replaying(standby))
 }
@@ -349,9 +354,9 @@ fn replace_sync_set(
     };
     let neighbours = observed.neighbours(cluster, leader);
     let could_count = |member: &MemberRecord| member.id != leader && !neighbours.contains(&member.id);
-    // If a standby of the set is not expected back, one that needs a rebuild must replace it. Only an election can order that before
-    // the confirmation. A cluster with a surplus member can spare a copy, and does not wait that long. That is the case after an extra
-    // standby has filled in, which has diverged if it received more of the old leader's WAL than the new leader did.
+    // If a standby of the set is not expected back, or still replays, one that needs a rebuild must help out. Only an election can order
+    // that before the confirmation. A cluster with a surplus member can spare a copy, and does not wait that long. That is the case after
+    // an extra standby has filled in, which has diverged if it received more of the old leader's WAL than the new leader did.
     let is_given_up = |incarnation: &Incarnation| {
         cluster.members.get(&incarnation.member).is_some_and(|member| {
             evacuation::is_given_up(cluster, member, observed, policy)
@@ -359,7 +364,11 @@ fn replace_sync_set(
         })
     };
     let is_rebuilt_instead = |member: &MemberRecord| {
-        config.sync_set.members.iter().any(is_given_up)
+        config
+            .sync_set
+            .members
+            .iter()
+            .any(|one| is_given_up(one) || must_replay_first(cluster, observed, policy, one.member))
             && why_rebuild(cluster, observed, policy, member).is_some()
             && health::no_good_source(cluster, observed, leader, member).is_none()
     };

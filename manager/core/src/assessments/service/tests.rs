@@ -6,7 +6,11 @@ use pgstead_types::record::ClusterChange;
 use std::time::Duration;
 
 fn refusing(names: &[&str]) -> World {
-    let refused = Logins::Refused { why: "no such database".into(), is_general: false };
+    refusing_logins(names, false)
+}
+
+fn refusing_logins(names: &[&str], is_general: bool) -> World {
+    let refused = Logins::Refused { why: "FATAL".into(), is_general };
     ["a", "b", "c"].into_iter().fold(world().leader("a").standby("b", lag(0)).standby("c", lag(0)), |world, name| {
         let logins = if names.contains(&name) { refused.clone() } else { Logins::Work };
         world.report(name, |report| report.service.logins = Some(logins))
@@ -36,11 +40,12 @@ fn begins_epoch_within_a_minute(mut world: World) -> bool {
 
 #[test]
 fn a_leader_that_its_restarted_daemon_cannot_log_in_to_is_left_only_for_a_standby_that_takes_logins() {
-    let is_left = |names| {
+    let is_left = |names: &[&str], is_general| {
         let unseen = PostgresSeen::Unresponsive { why: "FATAL".into() };
-        begins_epoch_within_a_minute(refusing(names).report("a", |report| report.postgres = unseen))
+        begins_epoch_within_a_minute(refusing_logins(names, is_general).report("a", |report| report.postgres = unseen))
     };
-    assert_eq!([is_left(&["a", "b", "c"][..]), is_left(&["a", "b"][..])], [false, true]);
+    assert_eq!([is_left(&["a", "b", "c"], true), is_left(&["a", "b"], true)], [false, true]);
+    assert!(is_left(&["a", "b", "c"], false), "a renamed database explains no leader that hangs");
 }
 
 #[test]

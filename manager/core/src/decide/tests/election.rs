@@ -160,3 +160,34 @@ fn a_switchover_that_misses_its_target_says_why() {
     let why = "which did not promise in time; the log of its node says what it was doing";
     fails_with(slow.later(Duration::from_secs(10)), why);
 }
+
+#[test]
+fn a_diverged_member_is_copied_once_an_epoch_has_waited_for_its_only_standbys_replay() {
+    const FAR: u64 = END + (64 << 20);
+    let with_backlog = |world: World, epoch, bytes: u64| {
+        let world = world.promised("a", epoch, at(2, FAR + 50)).promised("c", epoch, at(2, FAR));
+        world.on_standby("c", |standby| standby.replayed = pgstead_types::Lsn(FAR - bytes))
+    };
+    let promoted = |bytes| {
+        let world = with_backlog(three(), 2, bytes).chosen("b", set(&["c"], 1)).promotes("b").noted("b");
+        world.recorded(|record| {
+            let promotion = record.history.last_mut().unwrap();
+            (promotion.fork_lsn.0, promotion.end_of_recovery.0) = (FAR, FAR + 100);
+        })
+    };
+    let begins_another = |bytes| {
+        let mut world = promoted(bytes);
+        assert_eq!(begins(&world.decide()), None);
+        begins(&world.later(Duration::from_secs(6)).decide())
+    };
+    assert_eq!([begins_another(32 << 20), begins_another(0)], [Some(EpochReason::SyncSetChange), None]);
+
+    let elected = |reason, bytes| {
+        let world = with_backlog(promoted(bytes), 3, bytes).promised("b", 3, at(3, FAR + 100));
+        choice(&world.electing(reason, Some("b")).recorded(|record| record.epoch = pgstead_types::Epoch(3)).decide())
+    };
+    let (b, c) = (incarnation("b", 1), incarnation("c", 1));
+    assert_eq!(elected(EpochReason::SyncSetChange, 32 << 20), (b, [incarnation("a", 2), c].into(), 1));
+    assert_eq!(elected(EpochReason::SyncSetChange, 0), (b, [c].into(), 0));
+    assert_eq!(elected(EpochReason::PostgresEnded, 32 << 20), (b, [c].into(), 0));
+}

@@ -45,9 +45,12 @@ impl FlushWatch {
             self.note(time);
         }
         if self.flush.is_due(FLUSH_EVERY) {
+            // A WAL receiver reads no message while it flushes, so only a silent one can be waiting for its disk.
+            let receiver = seen.as_standby().and_then(|standby| standby.receiver);
+            let is_silent =
+                receiver.is_some_and(|it| it.streaming && Duration::from_millis(it.silent_ms) >= STALLED_FLUSH);
             // Under a limit of writes, one large flush of Postgres may take seconds on a sound disk.
-            let streams = seen.as_standby().and_then(|standby| standby.receiver).is_some_and(|it| it.streaming);
-            let asks_postgres = (seen.as_primary().is_some() || streams) && spec.io_limits.is_none();
+            let asks_postgres = (seen.as_primary().is_some() || is_silent) && spec.io_limits.is_none();
             let instance = instance.clone();
             self.flush.start(Some(wake), async move {
                 let time = instance.time_flush().await.ok();

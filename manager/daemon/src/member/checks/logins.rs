@@ -9,7 +9,7 @@ use crate::member::periodic::Periodic;
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LoginResult;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::service::{LOGIN_TEST_EVERY, Logins, RARE_LOGIN_TEST_EVERY, login_test_interval};
+use pgstead_types::report::service::{LOGIN_TEST_EVERY, Logins, login_test_interval};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Client, Verdict};
@@ -23,6 +23,10 @@ use tokio::sync::Notify;
 const EARLY: Duration = Duration::from_millis(100);
 /// The interval while logins fail, so that the finding clears soon after the repair.
 const FAILED_EVERY: Duration = Duration::from_secs(1);
+/// The interval on a leader. With the controller's patience, it lets a failover end within 10 s of the first refused login.
+const LEADER_EVERY: Duration = Duration::from_secs(4);
+/// The interval on a standby whose WAL and settings have not changed.
+const UNCHANGED_EVERY: Duration = Duration::from_secs(30);
 /// How often the owner is tested. That also costs a TLS handshake and a SCRAM exchange.
 const OWNER_EVERY: Duration = Duration::from_secs(15);
 /// A peak of connections counts as a failure once it has lasted for this many tests.
@@ -79,8 +83,9 @@ impl LoginWatch {
             }
             let every = match () {
                 () if has_failed => FAILED_EVERY,
-                () if leads || now != self.tested => login_test_interval(&cluster.spec),
-                () => RARE_LOGIN_TEST_EVERY,
+                () if now != self.tested => login_test_interval(&cluster.spec),
+                () if leads => login_test_interval(&cluster.spec).max(LEADER_EVERY),
+                () => UNCHANGED_EVERY,
             };
             if self.test.is_due(every.saturating_sub(EARLY)) {
                 self.tested = now;
