@@ -19,7 +19,8 @@ const UNSTREAMED: Duration = Duration::from_secs(5);
 /// after minutes the awaited WAL is not going to arrive.
 const STUCK: Duration = Duration::from_secs(120);
 /// Recovery also counts as stuck if it has opened no new segment for this long, and has mostly slept meanwhile. It then lacks WAL.
-const STARVED: Duration = Duration::from_secs(10);
+/// An election may wait for this verdict.
+const STARVED: Duration = Duration::from_secs(6);
 /// This many starts of Postgres after unplanned exits, within `LOOP_WINDOW`, count as a crash loop.
 const LOOP_STARTS: usize = 5;
 const LOOP_WINDOW: Duration = Duration::from_secs(600);
