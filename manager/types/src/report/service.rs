@@ -9,10 +9,10 @@ use std::time::Duration;
 pub const SLOW_FLUSH: Duration = Duration::from_millis(250);
 /// From this flush time on, a member makes a bad leader, and a clean stop would take longer than a failover.
 pub const STALLED_FLUSH: Duration = Duration::from_secs(1);
-/// How often a leader's logins are tested, and those of a standby whose WAL or settings have changed. Each test costs a process.
+/// How soon a member's logins are tested again after its WAL or settings have changed. Each test costs a process.
 pub const LOGIN_TEST_EVERY: Duration = Duration::from_secs(3);
-/// The interval on other standbys, and in a microVM, where a login costs far more.
-pub const RARE_LOGIN_TEST_EVERY: Duration = Duration::from_secs(15);
+/// The interval in a microVM, where a login costs far more.
+const RARE_LOGIN_TEST_EVERY: Duration = Duration::from_secs(15);
 
 /// The longest time from a change that breaks a member's logins until the next test.
 pub fn login_test_interval(spec: &ClusterSpec) -> Duration {

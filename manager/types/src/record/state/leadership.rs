@@ -168,6 +168,7 @@ pub struct PossibleLoss {
 impl std::fmt::Display for PossibleLoss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.bytes {
+            Some(0) => f.write_str("whatever the old leader wrote after its last report"),
             Some(bytes) => {
                 write!(f, "at least {} of log that the old leader had, by its last report", crate::Bytes(bytes))
             }
