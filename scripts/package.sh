@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Builds a Debian package, an RPM and an archive into target/package, and prints their paths in this order. It needs no root.
+# A Debian package and an archive with the symbols of the binary follow.
 # The binary is PGSTEAD_BIN or a release build. COMPRESSION_LEVEL=1 saves time in a trial.
 set -euo pipefail
 binary=$("$(dirname "$0")/binary.sh")
@@ -96,6 +97,24 @@ install -D -t "$stage/$plain" "$root/usr/bin/pgstead"
 install -m 644 -t "$stage/$plain" packaging/systemd/pgstead.service packaging/debian/node.toml.example LICENSE-*
 tar -c -C "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$plain" | gzip -n "-$level" >"$stage/$plain.tar.gz"
 
+# Backtraces, gdb and perf find the symbols by the binary's build id.
+build_id=$(readelf --notes "$binary" | sed -n 's/.*Build ID: //p')
+[ -n "$build_id" ] || { echo "package: $binary has no build id; expected a build that is linked with --build-id" >&2 && exit 1; }
+root=$stage/symbols
+symbols=usr/lib/debug/.build-id/${build_id:0:2}/${build_id:2}.debug
+mkdir -p "$root/DEBIAN" "$root/${symbols%/*}"
+objcopy --only-keep-debug "$binary" "$root/$symbols"
+chmod 644 "$root/$symbols"
+{
+    echo "Package: pgstead-dbgsym"
+    grep -E '^(Version|Architecture|Maintainer):' "$stage/debian/pgstead/DEBIAN/control"
+    printf 'Depends: pgstead (= %s)\nSection: debug\nPriority: optional\nBuild-Ids: %s\n' "$version" "$build_id"
+    printf 'Description: symbols for pgstead\n With them, backtraces, core files and profiles name functions.\n'
+} | put DEBIAN/control
+symbols_package=target/package/pgstead-dbgsym_${version}_$architecture.deb
+dpkg-deb -z"$level" --root-owner-group --build "$root" "$symbols_package" >/dev/null
+tar -c -C "$root" --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$symbols" | gzip -n "-$level" >"${symbols_package%.deb}.tar.gz"
+
 mv "$stage/package.deb" "$package"
 mv "$stage/$rpm" "$stage/$plain.tar.gz" target/package/
-printf '%s\n' "$package" "target/package/$rpm" "target/package/$plain.tar.gz"
+printf '%s\n' "$package" "target/package/$rpm" "target/package/$plain.tar.gz" "$symbols_package" "${symbols_package%.deb}.tar.gz"

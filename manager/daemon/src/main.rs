@@ -27,6 +27,7 @@ mod mesh;
 mod network;
 mod node;
 mod openid;
+mod panics;
 mod pki;
 #[cfg(test)]
 mod reference_pages;
@@ -211,6 +212,7 @@ enum ResidentNode {
 }
 
 fn main() -> ExitCode {
+    panics::print_backtraces();
     // The daemon starts each program of a container through this command. Its arguments are the program's, so clap must not see them.
     if std::env::args_os().nth(1).is_some_and(|command| command == "enter") {
         return pgstead_replication::container::enter_main(std::env::args_os().skip(2));
