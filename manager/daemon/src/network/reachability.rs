@@ -24,6 +24,8 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 const MISSED_AFTER: Duration = Duration::from_millis(500);
 /// How often a node that cannot reach a controller probes the voters.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
+/// An election between distant regions can take several rounds. Until this time, voters that answer count as a quorum.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The latest result of the reachability check. Clones share it.
 #[derive(Clone, Default)]
@@ -166,12 +168,13 @@ impl Reachability {
         let mut silent = silent_of(consensus.node(), peers, record, &membership.voters).await;
         silent.retain(|voter| Some(*voter) != self.witness.answering(record));
         let lost = match membership.has_quorum_without(&silent) {
-            false => no_quorum(record, &membership.voters, &silent),
-            true => {
-                "no node leads the Raft group, or none that reaches this one; an election takes a second".to_string()
-            }
+            false => Some(no_quorum(record, &membership.voters, &silent)),
+            true if now.since(since) < ELECTION_TIME_MAX => None,
+            true => Some(
+                "no node leads the Raft group, or none that reaches this one; an election takes a second".to_string(),
+            ),
         };
-        self.note(Seen { unreached: BTreeMap::new(), leaderless: true, lost: Some(lost), controller_lost: None });
+        self.note(Seen { unreached: BTreeMap::new(), leaderless: true, lost, controller_lost: None });
     }
 
     fn note(&self, now: Seen) {

@@ -180,7 +180,7 @@ async fn a_frozen_standby_gets_no_sessions_until_it_answers() {
     }
     pair.standby.signal(Signal::CONT);
     // Without the breaker, every connection after the first would wait over 300 ms for the frozen standby.
-    assert!(times[1..].iter().any(|took| *took < Duration::from_millis(300)), "{times:?}");
+    assert!(times[1..].iter().filter(|took| **took < Duration::from_millis(300)).count() >= 10, "{times:?}");
     for session in &sessions {
         assert!(is_on(&session.as_ref().unwrap().0, &other).await);
     }

@@ -17,5 +17,6 @@ async fn regions_300_ms_apart_found_a_cluster_and_survive_the_loss_of_its_leader
     let verdict = bed.verdict()?;
     ensure!(commits_take_at_least(&verdict, 300), "the lines had no delay: {verdict}");
     ensure!(measured(&verdict, "leader_changes") >= Some(1) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
+    ensure!(verdict["findings"]["no_quorum"].is_null(), "{}", verdict["findings"]);
     bed.has_nothing_left().map_err(Error::msg)
 }

@@ -104,7 +104,7 @@ fn no_client_of_another_gateway_waits_for_a_silent_leader_after_the_failover() -
                 sleeping.is_ok_and(|rows| !rows.is_empty()).then_some(()).ok_or("no statement sleeps".to_string())
             };
             bed.wait_for("the statement runs", SOON, sleeps).await?;
-            // After DDL, the gateway reads the session's state and the catalog before it sends the next request.
+            // After DDL, the gateway reads the session's state once the client has its answer.
             pooled.batch_execute("create table notes (number int)").await?;
             wan.cut('c', 'a');
             wan.cut('c', 'b');
@@ -121,6 +121,7 @@ fn no_client_of_another_gateway_waits_for_a_silent_leader_after_the_failover() -
             }
         };
         ensure!(format!("{slept:?}").contains("57P01"), "{slept:?}");
+        // This session was not idle for a second, so it may end: the cut meets that reading, or its insert was already sent.
         ensure!(inserted.is_ok() || format!("{inserted:?}").contains("57P01"), "{inserted:?}");
         let rows = login?.query("select from notes where number = 1", &[]).await?;
         ensure!(rows.len() == usize::from(inserted.is_ok()));
