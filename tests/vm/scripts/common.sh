@@ -6,17 +6,22 @@ as=$(basename "$0" .sh)
 say() { echo "$as: $*"; }
 fail() {
     say "$*"
+    exit 1
+}
+show_logs() {
     for log in /var/log/pgstead*.log; do
+        [ -e "$log" ] || continue
         echo "==> $log"
         # Nodes that wait for each other on a machine this slow say so many times a second.
-        grep -v openraft "$log" | tail -n 40
+        grep -v openraft "$log" | tail -n 40 || true
     done
-    tail -n 10 /var/lib/pgstead*/run/*/postgres.log 2>/dev/null
-    exit 1
+    tail -n 10 /var/lib/pgstead*/run/*/postgres.log 2>/dev/null || true
 }
 # It makes volume groups of whole disks.
 mountpoint -q /payload && [ "$(cat /proc/sys/kernel/hostname)" = vm ] ||
     { say "this is for the virtual machine of make vm, and nowhere else"; exit 1; }
+# A command that fails without `fail` ends the script too.
+trap '[ $? = 0 ] || { say "it ended at: $BASH_COMMAND"; show_logs; }' EXIT
 
 # At most $1 seconds, until the command that follows succeeds.
 within() {
