@@ -33,24 +33,36 @@ demo: ## Three nodes on this machine, the loss of the leader's, and a dropped ta
 	@target/debug/pgstead demo $(if $(filter 1,$(KEEP)),--keep)$(if $(filter 0,$(KEEP)),--no-keep)
 
 .PHONY: test
-test: ## Run the unit tests, the simulation, and real Postgres under real faults; the last line is the runner's own
-	@scripts/setup.sh build postgres test
-	@scripts/test.sh quick $(LOCKED)
+test: ## Run the unit tests, the simulation, and the main job on real Postgres; the last line is the runner's own
+	@scripts/setup.sh build postgres runner
+	@scripts/test.sh quick
 
-PART ?=
-.PHONY: test-slow
-test-slow: ## Run the tests in the virtual machine, three drills, and the tests on a newer Postgres (PART=2/4 for one machine)
-	@scripts/setup.sh build postgres test vm pinned
-	@PART=$(PART) scripts/test.sh slow $(LOCKED)
+# Some tests of a tier, as a filterset of cargo-nextest: ONLY='test(backups::)'.
+export ONLY ?=
+.PHONY: test-postgres test-wide test-slow
+test-postgres: ## Run the tests of replication and of the gateway with real Postgres (ONLY='test(name)' for some)
+test-wide: ## Run the other tests with real nodes (ONLY='test(name)' for some)
+test-slow: ## Run the tests in a module `slow`: the virtual machine, Patroni and major upgrades (ONLY='test(name)' for some)
+test-postgres test-wide test-slow: test-%:
+	@scripts/setup.sh $*-tier
+	@scripts/test.sh $* "$$ONLY"
 
-.PHONY: test-wide
-test-wide: ## Run the further tests with real nodes that tests/wide.txt lists (PART=2/4 for the second of four parts)
-	@scripts/setup.sh build postgres test pinned pinned-16 pinned-18 extensions patroni images
-	@PART=$(PART) scripts/test.sh wide $(LOCKED)
-
+PARTS ?=
 .PHONY: test-long
 test-long: ## Run drivers, upgrades, the package, containers and long faults, as root; not in CI (PARTS=name for some)
-	@scripts/test-long.sh
+	@scripts/setup.sh build postgres runner python
+	@scripts/rotation/main.py named $(PARTS)
+
+.PHONY: test-all
+test-all: ## Run everything that has not passed on this commit yet, as root: a day; an interrupted run resumes
+	@scripts/setup.sh build postgres runner python
+	@scripts/rotation/main.py all
+
+BUDGET_MINUTES ?= 15
+.PHONY: test-some
+test-some: ## Run what failed, what is near the changes, and what passed longest ago, for BUDGET_MINUTES, as root
+	@scripts/setup.sh build postgres runner python
+	@scripts/rotation/main.py some --minutes $(BUDGET_MINUTES)
 
 LONG ?=
 .PHONY: test-images
@@ -131,7 +143,7 @@ try-reboot: ## Reboot the leader's host under a writer, with systemd in namespac
 
 # These five use a release build, or the binary that PGSTEAD_BIN names.
 .PHONY: package
-package: ## Build the Debian package, the RPM and an archive with the binary into target/package
+package: ## Build the Debian package, the RPM and an archive with the binary into target/package, and their symbols
 	@scripts/setup.sh package
 	@scripts/package.sh
 
@@ -170,9 +182,10 @@ vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=n
 
 .PHONY: verify
 verify: ## Check format, lints, dependencies and the repository itself; never writes
-	@scripts/setup.sh build verify
+	@scripts/setup.sh build runner verify
 	cargo fmt --all --check
 	scripts/lint-scripts.sh
+	python3 -B -m unittest discover --quiet --start-directory scripts/rotation/tests
 	scripts/lint-rust.sh $(LOCKED)
 	$(DENY) --log-level error check --hide-inclusion-graph bans licenses sources
 	cargo test $(LOCKED) --quiet --workspace --test tidy

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Installs what building, running and testing pgstead needs and this machine lacks; says what before it does.
 #
-# Usage: scripts/setup.sh [build] [postgres] [test] [vm] [verify]     (all of them when none is named)
+# Usage: scripts/setup.sh [build] [postgres] [runner] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
+#   runner     cargo-nextest, in target/ unless a recent one is installed; `make test` needs nothing beyond these three parts
+#   test       the runner, and what the other tiers use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
 #              arping; pgBackRest; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
 #              server, an accessibility checker, an OpenID provider, OCI images of this machine's Postgres, and a registry for them
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
@@ -23,6 +24,8 @@
 #   patroni    Patroni in target/, and etcd (neither is started)
 #   ansible    ansible-core in target/, and what the hosts of its test need
 #   pgbackrest the program that backups are measured beside
+#   python     Python, for scripts/rotation
+# Alone, postgres-tier, wide-tier, slow-tier or long-tier stands for all the parts that this tier of the tests needs.
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -31,6 +34,7 @@ rust_wanted=1.95.0
 postgres_wanted=15
 # Pinned, so that a new release of it cannot change the verdict on an old commit.
 deny_wanted=0.19.0
+nextest_wanted=0.9.132
 # A debug build of everything takes about 5 GB, three members of a cluster some 200 MB.
 disk_free_wanted_gb=6
 
@@ -44,11 +48,18 @@ fail() {
 has() { command -v "$1" >/dev/null 2>&1; }
 
 parts=("$@")
-[ ${#parts[@]} -gt 0 ] || parts=(build postgres test vm verify)
+case "${parts[*]-}" in
+"") parts=(build postgres test vm verify) ;;
+postgres-tier) parts=(build postgres test pinned) ;;
+wide-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images) ;;
+slow-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images vm) ;;
+long-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images vm seaweedfs azurite) ;;
+esac
 packages=() # Debian packages.
 rust=()     # Any of: toolchain, components.
 pinned=()   # Versions of Postgres, under target/.
 deny=no
+runner=no
 linters=no
 seaweedfs=no
 azurite=no
@@ -109,7 +120,14 @@ check_faults() {
     has strace || packages+=(strace)
 }
 
+check_runner() {
+    local version
+    version=$(PATH=$PWD/target/runner/bin:$PATH cargo-nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([0-9.]*\).*/\1/p') &&
+        at_least "$version" "$nextest_wanted" || runner=yes
+}
+
 check_test() {
+    check_runner
     check_faults
     has readelf || packages+=(binutils)
     has xz || packages+=(xz-utils)
@@ -202,7 +220,7 @@ check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | test | vm | verify | faults | package | docker | patroni | ansible | images) "check_$part" ;;
+    build | postgres | runner | test | vm | verify | faults | package | docker | patroni | ansible | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     azurite)
         cmp -s tests/cluster/azurite.json target/azurite/installed.json || azurite=yes
@@ -212,12 +230,13 @@ for part in "${parts[@]}"; do
     extensions) scripts/extensions.sh --have || extensions=yes ;;
     pinned-16) check_pinned 16.14 ;;
     pinned-18) check_pinned 18.6 ;;
+    python) has python3 || packages+=(python3) ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18 or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, runner, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions" = nononononononononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [[ $runner$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions =~ ^(no)+$ ]]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -226,6 +245,7 @@ fi
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
 [ "$axe" = no ] || say "will install the npm package of tests/browser/package.json into target/browser"
+[ "$runner" = no ] || say "will install cargo-nextest $nextest_wanted into target/runner (without micromamba, its build takes some minutes)"
 [ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
 [ "$azurite" = no ] || say "will install the npm package of tests/cluster/azurite.json into target/azurite"
 [ "$seaweedfs" = no ] || say "will install SeaweedFS from conda-forge into target/seaweedfs"
@@ -355,21 +375,23 @@ install_seaweedfs() {
         fail "micromamba could not install seaweedfs; see above"
 }
 
-install_deny() {
-    rm -rf target/tools
-    if has micromamba && micromamba create --quiet --yes --prefix "$PWD/target/tools" --channel conda-forge "cargo-deny=$deny_wanted"; then
+# Installs the version $2 of the crate $1 into the directory $3.
+install_tool() {
+    rm -rf "$3"
+    if has micromamba && micromamba create --quiet --yes --prefix "$PWD/$3" --channel conda-forge "$1=$2"; then
         return
     fi
-    # Unoptimised: built in half the time, and it checks our tree in three seconds all the same.
-    cargo install --quiet --locked --debug --config profile.dev.debug=false --root target/tools \
-        --target-dir target/tools/build --force cargo-deny --version "$deny_wanted" ||
-        fail "cargo-deny $deny_wanted could not be built; see above"
-    rm -rf target/tools/build
+    # Unoptimised: built in half the time, and fast enough all the same.
+    env -u RUSTC_WORKSPACE_WRAPPER cargo install --quiet --locked --debug --config profile.dev.debug=false --root "$3" \
+        --target-dir "$3/build" --force "$1" --version "$2" ||
+        fail "$1 $2 could not be built; see above"
+    rm -rf "$3/build"
 }
 
 [ ${#packages[@]} -eq 0 ] || install_packages
 for what in "${rust[@]}"; do "install_$what"; done
-[ "$deny" = no ] || install_deny
+[ "$runner" = no ] || install_tool cargo-nextest "$nextest_wanted" target/runner
+[ "$deny" = no ] || install_tool cargo-deny "$deny_wanted" target/tools
 [ "$linters" = no ] || install_linters
 [ "$s3" = no ] || install_s3
 [ "$patroni" = no ] || install_patroni

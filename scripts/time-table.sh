@@ -2,7 +2,7 @@
 # Passes on what a test runner prints (standard input) and puts a table of where the time went before its closing lines.
 #
 # Usage: runner 2>&1 | scripts/time-table.sh JUNIT [SECONDS STAGE]...
-#   JUNIT     the report that cargo-nextest writes with the time of each test; without one the programs' own lines are read
+#   JUNIT     the report that cargo-nextest writes with the time of each test
 #   SECONDS   how long something before the tests took, and what
 set -euo pipefail
 
@@ -11,8 +11,6 @@ shift
 begun=$SECONDS
 shown=20    # Of the slowest tests.
 held=()     # What may be the closing lines.
-programs=() # Seconds, tests and name of each program, where the runner runs one after another.
-running=
 
 release() {
     [ ${#held[@]} -eq 0 ] || printf '%s\n' "${held[@]}"
@@ -24,17 +22,9 @@ while IFS= read -r line || [ -n "$line" ]; do
     # cargo-nextest draws a line before its summary, and others before the output of a test.
     *────────────*) release && held=("$line") ;;
     *"Summary ["*) held+=("$line") ;;
-    *" Running "*"("*")") release && running=${line##*/} && running=${running%-*} && printf '%s\n' "$line" ;;
-    *" Doc-tests "*) release && running="documentation of ${line##* }" && printf '%s\n' "$line" ;;
-    "test result: "*" finished in "*)
-        release
-        held=("$line")
-        took=${line##* finished in } passed=${line#*. }
-        programs+=("${took%s} ${passed%% *} $running")
-        ;;
     *)
-        # After a summary come the names of tests that failed, after a result an error of cargo's.
-        if [[ ${held[*]-} == *"Summary ["* || ${held[*]-} == "test result: "* ]]; then
+        # After a summary come the names of tests that failed.
+        if [[ ${held[*]-} == *"Summary ["* ]]; then
             held+=("$line")
         else
             release
@@ -61,10 +51,6 @@ if [ -e "$junit" ]; then
         sort -rn | head -n "$shown" | while read -r sum count name; do row "$sum" "$name ($count tests)"; done || true
     echo "The slowest tests:"
     sort -rn <<<"$each" | head -n "$shown" | while read -r took name; do row "$took" "$name"; done || true
-elif [ ${#programs[@]} -gt 0 ]; then
-    echo "By program:"
-    printf '%s\n' "${programs[@]}" | sort -rn | head -n "$shown" |
-        while read -r took count name; do row "$took" "$name ($count tests)"; done || true
 fi
 echo
 release

@@ -23,7 +23,7 @@ mod slow {
     use super::*;
 
     /// Runs the selected volume tests in a virtual machine, one after another on one processor. The tests are split into two halves that
-    /// take about the same time, and whose machines run side by side.
+    /// take about the same time.
     fn run_suite(bodies: &str) {
         let guest = Path::new(env!("CARGO_BIN_EXE_vm-guest"));
         run(&[("vm-guest", guest)], &format!("PGSTEAD_TEST_OWNER=105:105 exec /payload/vm-guest {bodies}"), 1);

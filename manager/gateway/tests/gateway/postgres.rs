@@ -9,7 +9,6 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::OnceLock;
 
 pub const PASSWORD: &str = "correct horse";
 /// The database that the superuser needs no password for.
@@ -37,17 +36,24 @@ fn write_files(data: &Path, files: &[(&str, &str)]) {
     }
 }
 
-/// An initialised data directory. Each test process makes one and removes it when it is told to by its last user.
-fn template() -> std::sync::Arc<tempfile::TempDir> {
-    static TEMPLATE: OnceLock<std::sync::Mutex<std::sync::Weak<tempfile::TempDir>>> = OnceLock::new();
-    let mut template = TEMPLATE.get_or_init(Default::default).lock().unwrap();
-    if let Some(made) = template.upgrade() {
-        return made;
+/// An initialised data directory. Each test is a process, so the first one saves it in Cargo's directory for test files.
+fn template() -> PathBuf {
+    let program = fs::metadata(std::env::current_exe().unwrap()).unwrap();
+    let server = fs::metadata(programs::server_program()).unwrap();
+    let stamp = format!("{:?} {:?}", program.modified().unwrap(), server.modified().unwrap());
+    let name = format!("gateway-initdb-{}", rustix::process::getuid().as_raw());
+    let saved = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    fs::create_dir_all(saved.parent().unwrap()).unwrap();
+    let lock = fs::File::create(saved.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
+    // The stamp is written last, so that a half-saved template is never used.
+    if fs::read_to_string(saved.with_extension("stamp")).is_ok_and(|found| found == stamp) {
+        return saved;
     }
+    let _ = fs::remove_file(saved.with_extension("stamp"));
+    let _ = fs::remove_dir_all(&saved);
     let dir = server_dir();
-    let password_file = dir.path().join("password");
-    fs::write(&password_file, PASSWORD).unwrap();
-    give(&password_file, 0o600);
+    write_files(dir.path(), &[("password", PASSWORD)]);
     let data = dir.path().join("data");
     programs::run_as_server(
         "initdb",
@@ -56,14 +62,14 @@ fn template() -> std::sync::Arc<tempfile::TempDir> {
             data.to_str().unwrap(),
             "--username=postgres",
             "--auth=scram-sha-256",
-            &format!("--pwfile={}", password_file.display()),
+            &format!("--pwfile={}", dir.path().join("password").display()),
             "--no-sync",
             "--no-instructions",
         ],
     );
-    let made = std::sync::Arc::new(dir);
-    *template = std::sync::Arc::downgrade(&made);
-    made
+    programs::copy_tree(data.to_str().unwrap(), saved.to_str().unwrap());
+    fs::write(saved.with_extension("stamp"), stamp).unwrap();
+    saved
 }
 
 fn write_upstream(data: &Path, upstream: &Postgres) {
@@ -91,7 +97,6 @@ pub struct Postgres {
     pub port: u16,
     settings: Vec<String>,
     dir: tempfile::TempDir,
-    _template: std::sync::Arc<tempfile::TempDir>,
 }
 
 impl Postgres {
@@ -115,10 +120,9 @@ impl Postgres {
     }
 
     async fn start_as(certificates: &Certificates, settings: &[&str], files: &[(&str, &str)], role: Role) -> Self {
-        let template = template();
         let dir = server_dir();
         let data = dir.path().join("data");
-        programs::copy_tree(template.path().join("data").to_str().unwrap(), data.to_str().unwrap());
+        programs::copy_tree(template().to_str().unwrap(), data.to_str().unwrap());
         write_files(&data, &[("server.crt", &certificates.certificate_pem), ("server.key", &certificates.key_pem)]);
         let rules = format!(
             "hostssl {TRUSTING} postgres 127.0.0.1/32 trust\nhostssl all {REFUSED} 127.0.0.1/32 reject\n\
@@ -129,7 +133,7 @@ impl Postgres {
         if let Role::Standby = role {
             write_files(&data, &[("standby.signal", "")]);
         }
-        Self::launch(dir, settings.iter().map(ToString::to_string).collect(), template).await
+        Self::launch(dir, settings.iter().map(ToString::to_string).collect()).await
     }
 
     /// A streaming standby with the same files and settings. `pg_hba.conf` needs a `local replication` line for that.
@@ -142,17 +146,13 @@ impl Postgres {
             &[&["-D", data.to_str().unwrap(), "-d", &source][..], &options].concat(),
         );
         write_upstream(&data, self);
-        Self::launch(dir, self.settings.clone(), template()).await
+        Self::launch(dir, self.settings.clone()).await
     }
 
-    async fn launch(
-        dir: tempfile::TempDir,
-        settings: Vec<String>,
-        template: std::sync::Arc<tempfile::TempDir>,
-    ) -> Self {
+    async fn launch(dir: tempfile::TempDir, settings: Vec<String>) -> Self {
         let port = free_port();
         let child = spawn(dir.path(), port, &settings);
-        let postgres = Self { child, port, settings, dir, _template: template };
+        let postgres = Self { child, port, settings, dir };
         postgres.until_ready().await;
         postgres
     }

@@ -20,6 +20,10 @@ pub fn server_user() -> (u32, u32) {
     (id("-u"), id("-g"))
 }
 
+pub fn server_program() -> PathBuf {
+    PathBuf::from(BIN).join("postgres")
+}
+
 fn as_server(program: &str, args: &[&str]) -> Command {
     let (uid, gid) = server_user();
     let mut command = Command::new(PathBuf::from(BIN).join(program));

@@ -56,57 +56,64 @@ async fn check_metrics(bed: &Bed, released: &Value) -> Result<(), String> {
     wanted.find(|series| !is_exported(series)).map_or(Ok(()), |series| Err(format!("{series} is not in {text}")))
 }
 
-/// Opens the stored data directory of each pgstead release in turn. Separate tests could not run in parallel, because all these directories
-/// use the same address and ports.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
-    for version in ["0.1.0", "0.2.0", "d7676c0c", "1.0.0"] {
-        let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
-        unpack(&bed, version).await?;
-        bed.start_daemon(1)?;
-        bed.wait_healthy("app", LATER).await?;
-        let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("stored/{version}.json")))?;
-        let before: Value = serde_json::from_str(&text)?;
-        let says = async |args: &[&str]| -> anyhow::Result<Value> {
-            let said = bed.pgstead(&[args, &["--output", "json"]].concat()).await?.output()?;
-            serde_json::from_str(&said).with_context(|| format!("{args:?} says {said}"))
-        };
-        let mut cluster = before["cluster"].clone();
-        // The cluster's epoch must be higher than the old release stored it, because each start of a leader begins a new epoch and adds a
-        // history entry.
-        let epoch = cluster.as_object_mut().and_then(|fields| fields.remove("epoch")).context("an epoch")?;
-        let now = says(&["cluster", "show", "app"]).await?;
-        ensure!(now["epoch"].as_u64() > epoch.as_u64(), "{}", now["epoch"]);
-        is_kept(&cluster, &now, version)?;
-        is_kept(&before["events"], &says(&["events"]).await?["events"], version)?;
-        is_kept(&before["operations"], &says(&["operation", "list"]).await?, version)?;
-        for (command, output) in before["outputs"].as_object().into_iter().flatten() {
-            let args: Vec<&str> = command.split(' ').collect();
-            is_kept(output, &says(&args).await?, &format!("{version}: {command}"))?;
-        }
-        let exported = async || check_metrics(&bed, &before["metrics"]).await;
-        bed.wait_for("the metrics of the release are exported", SOON, exported).await?;
+mod quick {
+    use super::*;
 
-        // A cluster of these releases leaves its shared certificate automatically. Its CA stays, so its connection strings keep working.
-        if matches!(version, "0.1.0" | "0.2.0") {
-            let has_own_leaves = async || {
-                let events = says(&["events"]).await.map_err(|error| format!("{error:#}"))?.to_string();
-                if events.contains("the shared certificate is erased") { Ok(()) } else { Err(events) }
+    /// Opens the stored data directory of each pgstead release in turn. Separate tests could not run in parallel, because all these directories
+    /// use the same address and ports.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
+        for version in ["0.1.0", "0.2.0", "d7676c0c", "1.0.0"] {
+            let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
+            unpack(&bed, version).await?;
+            bed.start_daemon(1)?;
+            bed.wait_healthy("app", LATER).await?;
+            let text =
+                fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("stored/{version}.json")))?;
+            let before: Value = serde_json::from_str(&text)?;
+            let says = async |args: &[&str]| -> anyhow::Result<Value> {
+                let said = bed.pgstead(&[args, &["--output", "json"]].concat()).await?.output()?;
+                serde_json::from_str(&said).with_context(|| format!("{args:?} says {said}"))
             };
-            bed.wait_for("the members trust only node keys", SOON, has_own_leaves).await?;
-        }
+            let mut cluster = before["cluster"].clone();
+            // The cluster's epoch must be higher than the old release stored it, because each start of a leader begins a new epoch and adds a
+            // history entry.
+            let epoch = cluster.as_object_mut().and_then(|fields| fields.remove("epoch")).context("an epoch")?;
+            let now = says(&["cluster", "show", "app"]).await?;
+            ensure!(now["epoch"].as_u64() > epoch.as_u64(), "{}", now["epoch"]);
+            is_kept(&cluster, &now, version)?;
+            is_kept(&before["events"], &says(&["events"]).await?["events"], version)?;
+            is_kept(&before["operations"], &says(&["operation", "list"]).await?, version)?;
+            for (command, output) in before["outputs"].as_object().into_iter().flatten() {
+                let args: Vec<&str> = command.split(' ').collect();
+                is_kept(output, &says(&args).await?, &format!("{version}: {command}"))?;
+            }
+            let exported = async || check_metrics(&bed, &before["metrics"]).await;
+            bed.wait_for("the metrics of the release are exported", SOON, exported).await?;
 
-        // The login wakes a cluster that the release has put to sleep.
-        let asleep: Vec<&str> = before["asleep"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        for name in ["app"].into_iter().chain(asleep) {
-            let client = session(&bed.read_write(name).await?.with_channel_binding()).await?;
-            let row = client.query_one("SELECT count(*), max(text) FROM kept WHERE text = md5(id::text)", &[]).await?;
-            ensure!(row.get::<_, i64>(0) == 1000, "{version}: rows of {name} are missing");
+            // A cluster of these releases leaves its shared certificate automatically. Its CA stays, so its connection strings keep working.
+            if matches!(version, "0.1.0" | "0.2.0") {
+                let has_own_leaves = async || {
+                    let events = says(&["events"]).await.map_err(|error| format!("{error:#}"))?.to_string();
+                    if events.contains("the shared certificate is erased") { Ok(()) } else { Err(events) }
+                };
+                bed.wait_for("the members trust only node keys", SOON, has_own_leaves).await?;
+            }
+
+            // The login wakes a cluster that the release has put to sleep.
+            let asleep: Vec<&str> =
+                before["asleep"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+            for name in ["app"].into_iter().chain(asleep) {
+                let client = session(&bed.read_write(name).await?.with_channel_binding()).await?;
+                let row =
+                    client.query_one("SELECT count(*), max(text) FROM kept WHERE text = md5(id::text)", &[]).await?;
+                ensure!(row.get::<_, i64>(0) == 1000, "{version}: rows of {name} are missing");
+            }
+            // The cluster that an old release created must also accept changes: a new setting and a rotated password.
+            bed.pgstead(&["cluster", "update", "app", "--set", "work_mem=16MB"]).await?.output()?;
+            bed.pgstead(&["cluster", "password", "app", "--rotate"]).await?.output()?;
+            session(&bed.read_write("app").await?).await?;
         }
-        // The cluster that an old release created must also accept changes: a new setting and a rotated password.
-        bed.pgstead(&["cluster", "update", "app", "--set", "work_mem=16MB"]).await?.output()?;
-        bed.pgstead(&["cluster", "password", "app", "--rotate"]).await?.output()?;
-        session(&bed.read_write("app").await?).await?;
+        Ok(())
     }
-    Ok(())
 }

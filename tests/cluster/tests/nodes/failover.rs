@@ -9,80 +9,6 @@ use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn losing_the_nodes_of_successive_leaders_loses_no_commit() -> anyhow::Result<()> {
-    let mut bed = Bed::with_cluster(3).await?;
-    let writers = bed.writers().await?;
-
-    let first = bed.leader_node("app").await?;
-    let killed_at = Tick::now();
-    bed.kill_node(first)?;
-    let second = bed.leader_leaves("app", first).await?;
-    writers.all_write_again(killed_at, SOON).await?;
-    bed.start_daemon(first)?;
-    bed.wait_healthy("app", LATER).await?;
-
-    // Kill the next leader as soon as it is confirmed, while the previous leader is still down.
-    bed.kill_node(second)?;
-    let third = bed.leader_leaves("app", second).await?;
-    bed.kill_node(third)?;
-    bed.start_daemon(second)?;
-    bed.start_daemon(third)?;
-    bed.nothing_is_lost(writers).await?;
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_postmaster_dies_while_a_backend_is_busy_and_another_writes() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
-    let through_gateways = bed.writers().await?;
-    let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
-    let leader = bed.leader_node("app").await?;
-    let busy = session(&bed.direct("app").await?).await?;
-    // A backend that runs this long query does not notice that its postmaster has died.
-    let query = "select sum(length(md5(n::text))) from generate_series(1, 1000000000) n";
-    let busy = tokio::spawn(async move { busy.query_one(query, &[]).await });
-    let computes = async || {
-        let busy = |one: &Process| one.words.first().is_some_and(|title| title.ends_with("SELECT"));
-        bed.processes(leader).iter().any(busy).then_some(()).ok_or_else(|| "nobody computes".to_string())
-    };
-    bed.wait_for("a backend is busy", SOON, computes).await?;
-
-    let epoch = bed.client()?.cluster("app").await?.epoch;
-    bed.kill_postmaster("app", leader).await?;
-    bed.leader_after("app", epoch).await?;
-    ensure!(busy.await?.is_err(), "the busy backend outlived its postmaster");
-    direct.all_write_again(Tick::now(), SOON).await?;
-    let direct = direct.stop().await;
-    bed.nothing_is_lost(through_gateways).await?;
-    let checked = check(&bed.read_write("app").await?, &direct.acknowledged).await?;
-    ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
-    let through_gateways = bed.writers().await?;
-    // These clients connect directly, so they stay connected to the frozen leader until their statements time out.
-    let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
-    direct.all_write_again(Tick::now(), SOON).await?;
-    let leader = bed.leader_node("app").await?;
-
-    bed.freeze_node(leader);
-    bed.leader_leaves("app", leader).await?;
-    bed.thaw_node(leader);
-    direct.all_write_again(Tick::now(), LATER).await?;
-    let direct = direct.stop().await;
-    let view = bed.nothing_is_lost(through_gateways).await?;
-    let checked = check(&bed.read_write("app").await?, &direct.acknowledged).await?;
-    ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
-    let primaries = view.members.iter().filter_map(|member| member.observed.as_ref());
-    let primaries = primaries.filter(|seen| matches!(seen.state, MemberState::Primary | MemberState::StrayPrimary));
-    ensure!(primaries.count() == 1, "not one leader: {:?}", view.members);
-    Ok(())
-}
-
 /// The count of checksum failures gives up after 5 s. A loop that waited for it could never end a failover before that, so one quick
 /// failover is the proof. The other attempts are for a busy machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -244,4 +170,82 @@ async fn a_cluster_of_one_restarts_automatically_and_a_cluster_of_two_fails_over
     bed.start_daemon(leader)?;
     bed.nothing_is_lost_of("two", two).await?;
     Ok(())
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn losing_the_nodes_of_successive_leaders_loses_no_commit() -> anyhow::Result<()> {
+        let mut bed = Bed::with_cluster(3).await?;
+        let writers = bed.writers().await?;
+
+        let first = bed.leader_node("app").await?;
+        let killed_at = Tick::now();
+        bed.kill_node(first)?;
+        let second = bed.leader_leaves("app", first).await?;
+        writers.all_write_again(killed_at, SOON).await?;
+        bed.start_daemon(first)?;
+        bed.wait_healthy("app", LATER).await?;
+
+        // Kill the next leader as soon as it is confirmed, while the previous leader is still down.
+        bed.kill_node(second)?;
+        let third = bed.leader_leaves("app", second).await?;
+        bed.kill_node(third)?;
+        bed.start_daemon(second)?;
+        bed.start_daemon(third)?;
+        bed.nothing_is_lost(writers).await?;
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> anyhow::Result<()> {
+        let bed = Bed::with_cluster(3).await?;
+        let through_gateways = bed.writers().await?;
+        // These clients connect directly, so they stay connected to the frozen leader until their statements time out.
+        let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
+        direct.all_write_again(Tick::now(), SOON).await?;
+        let leader = bed.leader_node("app").await?;
+
+        bed.freeze_node(leader);
+        bed.leader_leaves("app", leader).await?;
+        bed.thaw_node(leader);
+        direct.all_write_again(Tick::now(), LATER).await?;
+        let direct = direct.stop().await;
+        let view = bed.nothing_is_lost(through_gateways).await?;
+        let checked = check(&bed.read_write("app").await?, &direct.acknowledged).await?;
+        ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
+        let primaries = view.members.iter().filter_map(|member| member.observed.as_ref());
+        let primaries = primaries.filter(|seen| matches!(seen.state, MemberState::Primary | MemberState::StrayPrimary));
+        ensure!(primaries.count() == 1, "not one leader: {:?}", view.members);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_postmaster_dies_while_a_backend_is_busy_and_another_writes() -> anyhow::Result<()> {
+        let bed = Bed::with_cluster(3).await?;
+        let through_gateways = bed.writers().await?;
+        let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
+        let leader = bed.leader_node("app").await?;
+        let busy = session(&bed.direct("app").await?).await?;
+        // A backend that runs this long query does not notice that its postmaster has died.
+        let query = "select sum(length(md5(n::text))) from generate_series(1, 1000000000) n";
+        let busy = tokio::spawn(async move { busy.query_one(query, &[]).await });
+        let computes = async || {
+            let busy = |one: &Process| one.words.first().is_some_and(|title| title.ends_with("SELECT"));
+            bed.processes(leader).iter().any(busy).then_some(()).ok_or_else(|| "nobody computes".to_string())
+        };
+        bed.wait_for("a backend is busy", SOON, computes).await?;
+
+        let epoch = bed.client()?.cluster("app").await?.epoch;
+        bed.kill_postmaster("app", leader).await?;
+        bed.leader_after("app", epoch).await?;
+        ensure!(busy.await?.is_err(), "the busy backend outlived its postmaster");
+        direct.all_write_again(Tick::now(), SOON).await?;
+        let direct = direct.stop().await;
+        bed.nothing_is_lost(through_gateways).await?;
+        let checked = check(&bed.read_write("app").await?, &direct.acknowledged).await?;
+        ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
+        Ok(())
+    }
 }

@@ -22,41 +22,6 @@ async fn fork_while_clients_write(bed: &Bed) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fork_has_every_acknowledged_commit_and_outlives_its_source() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
-    let owner = session(&bed.read_write("app").await?).await?;
-    owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
-    fork_while_clients_write(&bed).await?;
-
-    // The fork's timeline is higher than all timelines of its source, and the fork has its own password and CA.
-    let client = bed.client()?;
-    let (source, twin) = (client.cluster("app").await?, client.cluster("twin").await?);
-    ensure!(twin.timeline > source.timeline, "{:?} and {:?}", twin.timeline, source.timeline);
-    ensure!(twin.history.first().is_some_and(|first| first.parent >= pgstead_types::Timeline(2)), "{:?}", twin.history);
-    let (of_source, of_twin) = (bed.connection("app").await?, bed.connection("twin").await?);
-    ensure!(of_source.password != of_twin.password && of_source.ca_pem != of_twin.ca_pem);
-    let shown = bed.pgstead(&["cluster", "show", "twin"]).await?.output()?;
-    ensure!(shown.contains("forked from") && shown.contains("app as it was at"), "{shown}");
-
-    // Writes to the fork and writes to the source must not affect each other.
-    let inside = session(&bed.read_write("twin").await?).await?;
-    inside.batch_execute("DELETE FROM kept WHERE id > 10").await?;
-    owner.batch_execute("INSERT INTO kept VALUES (0)").await?;
-    let count = "SELECT count(*) FROM kept";
-    ensure!(inside.query_one(count, &[]).await?.get::<_, i64>(0) == 10);
-    ensure!(owner.query_one(count, &[]).await?.get::<_, i64>(0) == 1001);
-
-    // The fork can fail over like any cluster, also after its source is deleted.
-    bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?.output()?;
-    let writers = bed.writers_on("twin").await?;
-    bed.crash_leader("twin").await?;
-    bed.nothing_is_lost_of("twin", writers).await?;
-    let inside = session(&bed.read_write("twin").await?).await?;
-    ensure!(inside.query_one(count, &[]).await?.get::<_, i64>(0) == 10);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()> {
     let bed = Bed::start(2).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
@@ -85,6 +50,7 @@ async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()
     ensure!(!said.succeeded() && said.stderr.contains("app-9"), "{said:?}");
     let said = bed.pgstead(&["cluster", "fork", "app", "old", "--members", "3"]).await?;
     ensure!(!said.succeeded() && said.stderr.contains("nodes"), "{said:?}");
+    // A refused fork removes its snapshot at once, but the list shows that only after the node's next report.
     bed.wait_for("what was refused has left no snapshot", SOON, async || {
         let all = client.snapshots().await.map_err(|error| error.to_string())?;
         if all.len() == 1 { Ok(()) } else { Err(format!("{all:?}")) }
@@ -149,4 +115,47 @@ fn standbys_of_a_fork_start_from_snapshots_on_their_own_nodes() -> anyhow::Resul
         bed.crash_leader("twin").await?;
         bed.nothing_is_lost_of("twin", writers).await.map(drop)
     })
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_fork_has_every_acknowledged_commit_and_outlives_its_source() -> anyhow::Result<()> {
+        let bed = Bed::with_cluster(3).await?;
+        let owner = session(&bed.read_write("app").await?).await?;
+        owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").await?;
+        fork_while_clients_write(&bed).await?;
+
+        // The fork's timeline is higher than all timelines of its source, and the fork has its own password and CA.
+        let client = bed.client()?;
+        let (source, twin) = (client.cluster("app").await?, client.cluster("twin").await?);
+        ensure!(twin.timeline > source.timeline, "{:?} and {:?}", twin.timeline, source.timeline);
+        ensure!(
+            twin.history.first().is_some_and(|first| first.parent >= pgstead_types::Timeline(2)),
+            "{:?}",
+            twin.history
+        );
+        let (of_source, of_twin) = (bed.connection("app").await?, bed.connection("twin").await?);
+        ensure!(of_source.password != of_twin.password && of_source.ca_pem != of_twin.ca_pem);
+        let shown = bed.pgstead(&["cluster", "show", "twin"]).await?.output()?;
+        ensure!(shown.contains("forked from") && shown.contains("app as it was at"), "{shown}");
+
+        // Writes to the fork and writes to the source must not affect each other.
+        let inside = session(&bed.read_write("twin").await?).await?;
+        inside.batch_execute("DELETE FROM kept WHERE id > 10").await?;
+        owner.batch_execute("INSERT INTO kept VALUES (0)").await?;
+        let count = "SELECT count(*) FROM kept";
+        ensure!(inside.query_one(count, &[]).await?.get::<_, i64>(0) == 10);
+        ensure!(owner.query_one(count, &[]).await?.get::<_, i64>(0) == 1001);
+
+        // The fork can fail over like any cluster, also after its source is deleted.
+        bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?.output()?;
+        let writers = bed.writers_on("twin").await?;
+        bed.crash_leader("twin").await?;
+        bed.nothing_is_lost_of("twin", writers).await?;
+        let inside = session(&bed.read_write("twin").await?).await?;
+        ensure!(inside.query_one(count, &[]).await?.get::<_, i64>(0) == 10);
+        Ok(())
+    }
 }

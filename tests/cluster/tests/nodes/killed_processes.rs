@@ -43,46 +43,6 @@ fn kill(process: &Process) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn postgres_and_its_clients_do_not_notice_that_daemons_die_under_load() -> anyhow::Result<()> {
-    let mut bed = Bed::with_cluster(3).await?;
-    let writers = bed.writers().await?;
-    let leader = bed.leader_node("app").await?;
-    let epoch = bed.client()?.cluster("app").await?.epoch;
-    let sessions = [
-        Watched::open(&bed.read_write("app").await?).await?,
-        Watched::open(&bed.direct("app").await?).await?,
-        Watched::open(&bed.read_only("app").await?).await?,
-    ];
-
-    bed.kill_daemon(leader)?;
-    writers.all_write_again(Tick::now(), SOON).await?;
-    bed.start_daemon(leader)?;
-    bed.wait_healthy("app", LATER).await?;
-
-    for number in 1..=3 {
-        bed.kill_daemon(number)?;
-    }
-    writers.all_write_again(Tick::now(), SOON).await?;
-    for number in 1..=3 {
-        bed.start_daemon(number)?;
-    }
-    bed.wait_healthy("app", LATER).await?;
-    for session in &sessions {
-        session.is_unchanged().await?;
-    }
-
-    // A second daemon on the same data directory must refuse to start.
-    let config = bed.node(leader).config().display().to_string();
-    let second = bed.pgstead(&["node", "run", "--config", &config]).await?;
-    ensure!(second.code == Some(1) && second.stderr.contains("another daemon runs on"), "{second:?}");
-    ensure!(second.stderr.trim().lines().count() == 1, "one sentence was expected: {}", second.stderr);
-
-    let view = bed.nothing_is_lost(writers).await?;
-    ensure!(view.epoch == epoch, "there was a failover: epoch {} after {epoch}", view.epoch);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_gateway_is_restarted_and_a_killed_guard_takes_its_postgres_with_it() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
@@ -115,20 +75,64 @@ async fn a_killed_gateway_is_restarted_and_a_killed_guard_takes_its_postgres_wit
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killing_all_nodes_at_once_loses_no_commit() -> anyhow::Result<()> {
-    let mut bed = Bed::with_cluster(3).await?;
-    let writers = bed.writers().await?;
-    for number in 1..=3 {
-        bed.freeze_node(number);
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn killing_all_nodes_at_once_loses_no_commit() -> anyhow::Result<()> {
+        let mut bed = Bed::with_cluster(3).await?;
+        let writers = bed.writers().await?;
+        for number in 1..=3 {
+            bed.freeze_node(number);
+        }
+        for number in 1..=3 {
+            bed.kill_node(number)?;
+            ensure!(bed.processes(number).is_empty(), "processes of node {number} are left");
+        }
+        for number in 1..=3 {
+            bed.start_daemon(number)?;
+        }
+        bed.nothing_is_lost(writers).await?;
+        Ok(())
     }
-    for number in 1..=3 {
-        bed.kill_node(number)?;
-        ensure!(bed.processes(number).is_empty(), "processes of node {number} are left");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn postgres_and_its_clients_do_not_notice_that_daemons_die_under_load() -> anyhow::Result<()> {
+        let mut bed = Bed::with_cluster(3).await?;
+        let writers = bed.writers().await?;
+        let leader = bed.leader_node("app").await?;
+        let epoch = bed.client()?.cluster("app").await?.epoch;
+        let sessions = [
+            Watched::open(&bed.read_write("app").await?).await?,
+            Watched::open(&bed.direct("app").await?).await?,
+            Watched::open(&bed.read_only("app").await?).await?,
+        ];
+
+        bed.kill_daemon(leader)?;
+        writers.all_write_again(Tick::now(), SOON).await?;
+        bed.start_daemon(leader)?;
+        bed.wait_healthy("app", LATER).await?;
+
+        for number in 1..=3 {
+            bed.kill_daemon(number)?;
+        }
+        writers.all_write_again(Tick::now(), SOON).await?;
+        for number in 1..=3 {
+            bed.start_daemon(number)?;
+        }
+        bed.wait_healthy("app", LATER).await?;
+        for session in &sessions {
+            session.is_unchanged().await?;
+        }
+
+        // A second daemon on the same data directory must refuse to start.
+        let config = bed.node(leader).config().display().to_string();
+        let second = bed.pgstead(&["node", "run", "--config", &config]).await?;
+        ensure!(second.code == Some(1) && second.stderr.contains("another daemon runs on"), "{second:?}");
+        ensure!(second.stderr.trim().lines().count() == 1, "one sentence was expected: {}", second.stderr);
+
+        let view = bed.nothing_is_lost(writers).await?;
+        ensure!(view.epoch == epoch, "there was a failover: epoch {} after {epoch}", view.epoch);
+        Ok(())
     }
-    for number in 1..=3 {
-        bed.start_daemon(number)?;
-    }
-    bed.nothing_is_lost(writers).await?;
-    Ok(())
 }

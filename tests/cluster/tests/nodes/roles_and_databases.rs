@@ -51,55 +51,6 @@ async fn refuses(target: &Target, code: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyhow::Result<()> {
-    let bed = Bed::start(3).await?;
-    let file = tempfile::Builder::new().suffix(".toml").tempfile()?;
-    std::fs::write(&file, SPEC)?;
-    let path = file.path().to_str().context("a path")?.to_string();
-    bed.pgstead(&["cluster", "create", "app", "--file", &path]).await?.output()?;
-    // The roles of the spec must be able to log in at once, because `cluster create` waits until they and their databases exist.
-    ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
-    ensure!(user_and_database(&login(&bed, "boss", "main").await?).await? == "boss@main");
-
-    let create = ["role", "create", "app", "reporter", "--member-of", "pg_read_all_data"];
-    bed.pgstead(&create).await?.output()?;
-    ensure!(bed.pgstead(&create).await?.output()?.contains("exists already"));
-    bed.pgstead(&["database", "create", "app", "My-Shop", "--owner", "reporter"]).await?.output()?;
-    let reporter = login(&bed, "reporter", "My-Shop").await?;
-    ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
-    for (args, said) in [
-        (vec!["role", "drop", "app", "reader"], "take it out of the spec"),
-        (vec!["database", "drop", "app", "main", "--yes"], "the cluster's own database"),
-        (vec!["role", "drop", "app", "reporter"], "owner of database"),
-        (vec!["role", "create", "app", "pg_mine"], "role \"pg_mine\" is not allowed"),
-        (vec!["extension", "create", "app", "no_such"], "lacks extension no_such"),
-        (vec!["extension", "create", "app", "plpgsql", "--database", "none"], "database \"none\" does not exist"),
-        (vec!["cluster", "connection", "app", "--role", "nobody"], "--role nobody --rotate"),
-        (vec!["cluster", "password", "app", "--role", "nobody", "--rotate"], "nobody"),
-    ] {
-        let refused = bed.pgstead(&args).await?;
-        ensure!(!refused.succeeded() && refused.stderr.contains(said), "{args:?}: {refused:?}");
-    }
-
-    // A spec with a missing owner is refused. Removing a database from the spec does not drop it.
-    let less = SPEC.split("[databases.shop]").next().context("a part")?;
-    std::fs::write(&file, format!("{less}\n[databases.shop]\nowner = \"nobody\"\n"))?;
-    let refused = bed.pgstead(&["cluster", "update", "app", "--file", &path]).await?;
-    ensure!(!refused.succeeded() && refused.stderr.contains("role \"nobody\" does not exist"), "{refused:?}");
-    std::fs::write(&file, format!("{less}\n[databases]\n"))?;
-    bed.pgstead(&["cluster", "update", "app", "--file", &path]).await?.output()?;
-    ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
-    bed.pgstead(&["database", "drop", "app", "shop", "--yes", "--force"]).await?.output()?;
-
-    // The changes to roles and databases were acknowledged commits, so the next leader must have them.
-    bed.crash_leader("app").await?;
-    ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
-    let listed = bed.pgstead(&["database", "list", "app"]).await?.output()?;
-    ensure!(listed.contains("My-Shop") && !listed.contains("shop "), "{listed}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(2).await?;
     let leaked = bed.read_write("app").await?;
@@ -160,4 +111,57 @@ async fn an_undo_keeps_newer_rules_and_locks_dropped_roles_out() -> anyhow::Resu
     let is_refused = async || refuses(&owner, "28000").await.map_err(|error| error.to_string());
     bed.wait_for("the login is refused", SOON, is_refused).await?;
     Ok(())
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn roles_and_databases_are_created_from_the_spec_and_by_commands() -> anyhow::Result<()> {
+        let bed = Bed::start(3).await?;
+        let file = tempfile::Builder::new().suffix(".toml").tempfile()?;
+        std::fs::write(&file, SPEC)?;
+        let path = file.path().to_str().context("a path")?.to_string();
+        bed.pgstead(&["cluster", "create", "app", "--file", &path]).await?.output()?;
+        // The roles of the spec must be able to log in at once, because `cluster create` waits until they and their databases exist.
+        ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
+        ensure!(user_and_database(&login(&bed, "boss", "main").await?).await? == "boss@main");
+
+        let create = ["role", "create", "app", "reporter", "--member-of", "pg_read_all_data"];
+        bed.pgstead(&create).await?.output()?;
+        ensure!(bed.pgstead(&create).await?.output()?.contains("exists already"));
+        bed.pgstead(&["database", "create", "app", "My-Shop", "--owner", "reporter"]).await?.output()?;
+        let reporter = login(&bed, "reporter", "My-Shop").await?;
+        ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
+        for (args, said) in [
+            (vec!["role", "drop", "app", "reader"], "take it out of the spec"),
+            (vec!["database", "drop", "app", "main", "--yes"], "the cluster's own database"),
+            (vec!["role", "drop", "app", "reporter"], "owner of database"),
+            (vec!["role", "create", "app", "pg_mine"], "role \"pg_mine\" is not allowed"),
+            (vec!["extension", "create", "app", "no_such"], "lacks extension no_such"),
+            (vec!["extension", "create", "app", "plpgsql", "--database", "none"], "database \"none\" does not exist"),
+            (vec!["cluster", "connection", "app", "--role", "nobody"], "--role nobody --rotate"),
+            (vec!["cluster", "password", "app", "--role", "nobody", "--rotate"], "nobody"),
+        ] {
+            let refused = bed.pgstead(&args).await?;
+            ensure!(!refused.succeeded() && refused.stderr.contains(said), "{args:?}: {refused:?}");
+        }
+
+        // A spec with a missing owner is refused. Removing a database from the spec does not drop it.
+        let less = SPEC.split("[databases.shop]").next().context("a part")?;
+        std::fs::write(&file, format!("{less}\n[databases.shop]\nowner = \"nobody\"\n"))?;
+        let refused = bed.pgstead(&["cluster", "update", "app", "--file", &path]).await?;
+        ensure!(!refused.succeeded() && refused.stderr.contains("role \"nobody\" does not exist"), "{refused:?}");
+        std::fs::write(&file, format!("{less}\n[databases]\n"))?;
+        bed.pgstead(&["cluster", "update", "app", "--file", &path]).await?.output()?;
+        ensure!(user_and_database(&login(&bed, "reader", "shop").await?).await? == "reader@shop");
+        bed.pgstead(&["database", "drop", "app", "shop", "--yes", "--force"]).await?.output()?;
+
+        // The changes to roles and databases were acknowledged commits, so the next leader must have them.
+        bed.crash_leader("app").await?;
+        ensure!(user_and_database(&reporter).await? == "reporter@My-Shop");
+        let listed = bed.pgstead(&["database", "list", "app"]).await?.output()?;
+        ensure!(listed.contains("My-Shop") && !listed.contains("shop "), "{listed}");
+        Ok(())
+    }
 }

@@ -34,71 +34,6 @@ pub fn volume(bed: &Bed, member: &MemberView) -> anyhow::Result<(usize, PathBuf)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
-    let mut bed = Bed::start_with(setup).await?;
-    bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
-    let writers = bed.writers().await?;
-
-    let refused = bed.pgstead(&["cluster", "update", "app", "--members", "5"]).await?;
-    ensure!(!refused.succeeded() && refused.stderr.contains("add nodes"), "{refused:?}");
-    ask(&bed, &SpecChange { members: Some(3), ..SpecChange::default() }).await?;
-    let three = members_are(&bed, 3).await?;
-    ensure!(three.sync_set.needed == 1, "{:?}", three.sync_set);
-    writers.all_write_again(Tick::now(), SOON).await?;
-
-    // Make the daemons of both standbys abort just before they remove a volume, because shrinking the cluster may remove either standby.
-    let standbys = bed.standbys("app").await?;
-    let point = format!("before:{}", Step::RemoveVolume);
-    for standby in &standbys {
-        bed.kill_daemon(*standby)?;
-        bed.start_daemon_with(*standby, &[("PGSTEAD_TEST_ABORT".to_string(), point.clone())])?;
-    }
-    ask(&bed, &SpecChange { members: Some(2), ..SpecChange::default() }).await?;
-    let two = members_are(&bed, 2).await?;
-    let left = three.members.iter().find(|member| two.members.iter().all(|stays| stays.id != member.id));
-    let left = left.context("somebody has left")?;
-    let (node, folder) = volume(&bed, left)?;
-    let mark = bed.node(node).data_dir().join("members").join(format!("aborted-{point}"));
-    let died = async || if mark.exists() { Ok(()) } else { Err("it runs".to_string()) };
-    bed.wait_for("the daemon of the one that left dies", LATER, died).await?;
-    ensure!(folder.exists(), "it died before it removed anything");
-    writers.all_write_again(Tick::now(), SOON).await?;
-    if bed.daemon_runs(node) {
-        bed.kill_daemon(node)?;
-    }
-    // Simulate a slightly later crash: the volume has been renamed for removal, but its data still exists.
-    let pool = folder.parent().context("its pool")?;
-    let id = left.volume;
-    std::fs::rename(&folder, pool.join(format!(".trash-{id}-1")))?;
-    bed.start_daemon(node)?;
-    let gone = async || match std::fs::read_dir(pool).map(|entries| entries.count()) {
-        Ok(0) => Ok(()),
-        left => Err(format!("{left:?} are in {}", pool.display())),
-    };
-    let client = bed.client()?;
-    let noted = async || {
-        let events = client.events(None, Some("app"), Duration::ZERO).await.map_err(|error| error.to_string())?.events;
-        let known = |kind: &str| events.iter().any(|event| event.kind == kind);
-        let all = ["member_added", "member_leaving", "member_removed", "member_data_removed"];
-        all.iter().find(|kind| !known(kind)).map_or(Ok(()), |kind| Err(format!("no event {kind}")))
-    };
-    bed.wait_for("all of it is told", LATER, noted).await?;
-    // The event `member_data_removed` may appear only after the data is gone.
-    gone().await.map_err(anyhow::Error::msg)?;
-
-    // The two remaining members must still fail over without losing a commit.
-    for standby in standbys.into_iter().filter(|standby| *standby != node) {
-        bed.kill_daemon(standby)?;
-        bed.start_daemon(standby)?;
-    }
-    bed.wait_healthy("app", LATER).await?;
-    bed.crash_leader("app").await?;
-    bed.nothing_is_lost(writers).await?;
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed() -> anyhow::Result<()> {
     let setup = Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
@@ -139,4 +74,74 @@ async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed
     let gone = async || if folder.exists() { Err(format!("{} is there", folder.display())) } else { Ok(()) };
     bed.wait_for("the rest of it is removed", LATER, gone).await?;
     Ok(())
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<()> {
+        let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
+        let mut bed = Bed::start_with(setup).await?;
+        bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
+        let writers = bed.writers().await?;
+
+        let refused = bed.pgstead(&["cluster", "update", "app", "--members", "5"]).await?;
+        ensure!(!refused.succeeded() && refused.stderr.contains("add nodes"), "{refused:?}");
+        ask(&bed, &SpecChange { members: Some(3), ..SpecChange::default() }).await?;
+        let three = members_are(&bed, 3).await?;
+        ensure!(three.sync_set.needed == 1, "{:?}", three.sync_set);
+        writers.all_write_again(Tick::now(), SOON).await?;
+
+        // Make the daemons of both standbys abort just before they remove a volume, because shrinking the cluster may remove either standby.
+        let standbys = bed.standbys("app").await?;
+        let point = format!("before:{}", Step::RemoveVolume);
+        for standby in &standbys {
+            bed.kill_daemon(*standby)?;
+            bed.start_daemon_with(*standby, &[("PGSTEAD_TEST_ABORT".to_string(), point.clone())])?;
+        }
+        ask(&bed, &SpecChange { members: Some(2), ..SpecChange::default() }).await?;
+        let two = members_are(&bed, 2).await?;
+        let left = three.members.iter().find(|member| two.members.iter().all(|stays| stays.id != member.id));
+        let left = left.context("somebody has left")?;
+        let (node, folder) = volume(&bed, left)?;
+        let mark = bed.node(node).data_dir().join("members").join(format!("aborted-{point}"));
+        let died = async || if mark.exists() { Ok(()) } else { Err("it runs".to_string()) };
+        bed.wait_for("the daemon of the one that left dies", LATER, died).await?;
+        ensure!(folder.exists(), "it died before it removed anything");
+        writers.all_write_again(Tick::now(), SOON).await?;
+        if bed.daemon_runs(node) {
+            bed.kill_daemon(node)?;
+        }
+        // Simulate a slightly later crash: the volume has been renamed for removal, but its data still exists.
+        let pool = folder.parent().context("its pool")?;
+        let id = left.volume;
+        std::fs::rename(&folder, pool.join(format!(".trash-{id}-1")))?;
+        bed.start_daemon(node)?;
+        let gone = async || match std::fs::read_dir(pool).map(|entries| entries.count()) {
+            Ok(0) => Ok(()),
+            left => Err(format!("{left:?} are in {}", pool.display())),
+        };
+        let client = bed.client()?;
+        let noted = async || {
+            let events =
+                client.events(None, Some("app"), Duration::ZERO).await.map_err(|error| error.to_string())?.events;
+            let known = |kind: &str| events.iter().any(|event| event.kind == kind);
+            let all = ["member_added", "member_leaving", "member_removed", "member_data_removed"];
+            all.iter().find(|kind| !known(kind)).map_or(Ok(()), |kind| Err(format!("no event {kind}")))
+        };
+        bed.wait_for("all of it is told", LATER, noted).await?;
+        // The event `member_data_removed` may appear only after the data is gone.
+        gone().await.map_err(anyhow::Error::msg)?;
+
+        // The two remaining members must still fail over without losing a commit.
+        for standby in standbys.into_iter().filter(|standby| *standby != node) {
+            bed.kill_daemon(standby)?;
+            bed.start_daemon(standby)?;
+        }
+        bed.wait_healthy("app", LATER).await?;
+        bed.crash_leader("app").await?;
+        bed.nothing_is_lost(writers).await?;
+        Ok(())
+    }
 }

@@ -1,7 +1,7 @@
 //! Rules for every file: headers, clocks, sizes, paths, and the lint tables that must stay in step.
 
 use pgstead_tidy::{assert_none, code_lines, files, files_ending, read, read_toml, root};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use toml::Value;
 
 /// A file above this is data or a build's output; neither belongs into the history.
@@ -174,34 +174,15 @@ fn every_ban_gives_its_reason() {
     assert_none("bans give their reason", &faults);
 }
 
-/// A renamed test would silently return to the quick tier.
+/// `make test` stays short only while few tests start a deployment.
 #[test]
-fn every_line_of_the_wide_tier_names_a_module_or_a_test() {
-    let list = read(Path::new("tests/wide.txt")).expect("the list is text");
-    let is_found = |line: &str| {
-        let (modules, start) = line.rsplit_once("::").unwrap_or_default();
-        let module = format!("tests/cluster/tests/nodes/{}", modules.trim_end_matches("::slow").replace("::", "/"));
-        // The library's tests are named in a macro.
-        let names = |text: String| text.contains(&format!("fn {start}")) || text.contains(&format!("    {start}: "));
-        [".rs", "/mod.rs"].iter().any(|end| read(Path::new(&format!("{module}{end}"))).is_some_and(names))
+fn the_quick_tier_has_few_tests_with_real_nodes() {
+    const TESTS_MAX: usize = 25;
+    let count = |file: &PathBuf| {
+        let text = read(file).unwrap_or_default();
+        let module = text.split_once("\nmod quick {").map_or("", |(_, rest)| rest.split("\n}").next().unwrap_or(rest));
+        module.lines().filter(|line| line.contains("#[test]") || line.contains("#[tokio::test")).count()
     };
-    let lines = list.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let faults = Vec::from_iter(lines.filter(|line| !is_found(line)).map(String::from));
-    assert_none("every line of tests/wide.txt selects a test of tests/cluster", &faults);
-}
-
-/// The runner matches a line against the tests of all crates, so a unit test would silently leave the quick tier.
-#[test]
-fn no_line_of_the_wide_tier_selects_the_tests_of_another_crate() {
-    let list = read(Path::new("tests/wide.txt")).expect("the list is text");
-    let modules = Vec::from_iter(list.lines().filter(|line| line.ends_with("::")));
-    let mut faults = Vec::new();
-    for file in files_ending(".rs").iter().filter(|file| !file.starts_with("tests/cluster")) {
-        let path = file.with_extension("").to_string_lossy().replace('/', "::") + "::";
-        let selecting = modules.iter().filter(|line| path.contains(**line));
-        if read(file).unwrap_or_default().lines().any(|line| line.contains("#[test]") || line.contains("::test")) {
-            faults.extend(selecting.map(|line| format!("{line} selects {}; name the tests", file.display())));
-        }
-    }
-    assert_none("tests/wide.txt selects only tests of tests/cluster", &faults);
+    let tests: usize = files_ending(".rs").iter().filter(|file| file.starts_with("tests/cluster")).map(count).sum();
+    assert!((1..=TESTS_MAX).contains(&tests), "the modules `quick` have {tests} tests; expected 1 to {TESTS_MAX}");
 }

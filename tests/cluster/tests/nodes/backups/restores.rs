@@ -5,11 +5,6 @@ use anyhow::{Context, ensure};
 use pgstead_cluster_tests::check;
 use pgstead_cluster_tests::fixtures::Pinned;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback() -> anyhow::Result<()> {
-    restore_at_every_kind_of_target("").await
-}
-
 /// `config` goes into `node.toml`.
 async fn restore_at_every_kind_of_target(config: &str) -> anyhow::Result<()> {
     let bed = Bed::with_backups(1, config, "").await?;
@@ -156,6 +151,15 @@ async fn a_drill_finds_a_broken_index_and_a_damaged_pack_fails_a_restore_until_t
         other => Err(format!("{other:?}")),
     };
     bed.wait_for("the clusters of the drills and of the failed restore are gone", LATER, alone).await
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_dropped_table_is_restored_at_every_kind_of_target_and_by_a_rollback() -> anyhow::Result<()> {
+        restore_at_every_kind_of_target("").await
+    }
 }
 
 mod long {

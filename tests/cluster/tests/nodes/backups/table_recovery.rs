@@ -30,6 +30,7 @@ impl Bed {
     }
 
     async fn wait_until_recovery_is_cleaned_up(&self) -> anyhow::Result<()> {
+        // The group `pgstead_links` stays. It cannot log in.
         let logins = "select count(*) from pg_roles where rolcanlogin and rolname like 'pgstead_link%'";
         let look = async || anyhow::Ok((self.client()?.clusters().await?.len(), self.sql("app", logins).await?));
         let is_clean = async || match look().await {
@@ -65,29 +66,6 @@ impl Bed {
         self.wait_healthy("app", LATER).await?;
         self.sql("app", "drop table if exists orders").await.map(drop)
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_table_comes_back_and_overwrites_nothing() -> anyhow::Result<()> {
-    let bed = Bed::with_backups(1, "", "").await?;
-    bed.sql("app", SHOP).await?;
-    bed.sql("app", "drop table orders cascade").await?;
-    bed.insert(1).await?;
-    let plan = ["it would come back", "by_note", "newest", "items_of_order_fkey", "takes about"];
-    bed.expect_output(&format!("{RECOVER} --dry-run"), &plan).await?;
-    bed.lacks_orders().await?;
-
-    bed.expect_output(RECOVER, &["it is back", "newest"]).await?;
-    bed.has_orders("orders").await?;
-    bed.has_rows("app", "1").await?;
-    let next = bed.sql("app", "insert into orders (note) values ('new') returning id").await?;
-    ensure!(next.parse::<u32>()? > 1000, "the sequence gave {next}");
-    bed.sql("app", "truncate orders").await?;
-    let refused = format!("{:#}", bed.run_command(RECOVER).await.err().context("the name is taken")?);
-    ensure!(refused.contains("--as") && refused.contains("to undo the later truncate"), "{refused}");
-    bed.expect_output("operation list", &["recover tables"]).await?;
-    bed.expect_output("events", &["the recovery of table public.orders of database app"]).await?;
-    bed.wait_until_recovery_is_cleaned_up().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -289,4 +267,31 @@ async fn rare_deaths_of_daemons_and_leaders_bring_the_table_back_once() -> anyho
         bed.finish_recovery(operation).await?;
     }
     Ok(())
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_dropped_table_comes_back_and_overwrites_nothing() -> anyhow::Result<()> {
+        let bed = Bed::with_backups(1, "", "").await?;
+        bed.sql("app", SHOP).await?;
+        bed.sql("app", "drop table orders cascade").await?;
+        bed.insert(1).await?;
+        let plan = ["it would come back", "by_note", "newest", "items_of_order_fkey", "takes about"];
+        bed.expect_output(&format!("{RECOVER} --dry-run"), &plan).await?;
+        bed.lacks_orders().await?;
+
+        bed.expect_output(RECOVER, &["it is back", "newest"]).await?;
+        bed.has_orders("orders").await?;
+        bed.has_rows("app", "1").await?;
+        let next = bed.sql("app", "insert into orders (note) values ('new') returning id").await?;
+        ensure!(next.parse::<u32>()? > 1000, "the sequence gave {next}");
+        bed.sql("app", "truncate orders").await?;
+        let refused = format!("{:#}", bed.run_command(RECOVER).await.err().context("the name is taken")?);
+        ensure!(refused.contains("--as") && refused.contains("to undo the later truncate"), "{refused}");
+        bed.expect_output("operation list", &["recover tables"]).await?;
+        bed.expect_output("events", &["the recovery of table public.orders of database app"]).await?;
+        bed.wait_until_recovery_is_cleaned_up().await
+    }
 }

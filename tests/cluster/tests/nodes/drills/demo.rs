@@ -49,33 +49,6 @@ impl Drop for Demo {
 }
 
 #[tokio::test]
-async fn the_demo_loses_no_row_and_keeps_its_nodes_until_it_is_interrupted() -> anyhow::Result<()> {
-    let bed = Bed::empty().await?;
-    let mut demo = Demo::start(&bed, "--keep")?;
-    let link = demo.read_until("Watch it in a browser: http://127.0.0.1:")?;
-    for step in ["It is the same connection", "finds none of them left", "finds the table again"] {
-        demo.read_until(step)?;
-    }
-    let result = demo.read_until("demo: failover in ")?;
-    ensure!(result.ends_with(" rows acknowledged, 0 lost"), "{}", demo.said);
-    let acknowledged: u64 = result.split(' ').nth(5).context("a number of rows")?.parse()?;
-
-    let export = demo.read_until("export PATH=")?;
-    let count = format!("{export}; pgstead psql app -- -XAtc 'select count(*) from written'");
-    let counts = async || match run(Path::new("sh"), &["-c", &count], &[]).await.and_then(Said::output) {
-        Ok(rows) => rows.trim().parse::<u64>().map_err(|_| rows),
-        Err(error) => Err(error.to_string()),
-    };
-    let rows = bed.wait_for("the printed commands reach the cluster", LATER, counts).await?;
-    ensure!(acknowledged > 0 && rows >= acknowledged, "{rows} rows after {result}");
-
-    demo.process.stdin.as_mut().context("it is piped")?.write_all(b"\n")?;
-    ensure!(demo.read_until("Watch it in a browser")? != link, "a link logs only one browser in");
-    ensure!(demo.interrupt()? == Some(0), "Ctrl-C after the last step is no failure");
-    bed.has_nothing_left().map_err(Error::msg)
-}
-
-#[tokio::test]
 async fn a_demo_that_is_interrupted_or_killed_leaves_nothing() -> anyhow::Result<()> {
     let bed = Bed::empty().await?;
     let mut demo = Demo::start(&bed, "--no-keep")?;
@@ -100,4 +73,35 @@ async fn the_demo_refuses_what_it_cannot_do_before_it_starts_a_node() -> anyhow:
         ensure!(said.code == Some(status) && said.stderr.contains(remedy) && said.stdout.is_empty(), "{said:?}");
     }
     Ok(())
+}
+
+mod quick {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_demo_loses_no_row_and_keeps_its_nodes_until_it_is_interrupted() -> anyhow::Result<()> {
+        let bed = Bed::empty().await?;
+        let mut demo = Demo::start(&bed, "--keep")?;
+        let link = demo.read_until("Watch it in a browser: http://127.0.0.1:")?;
+        for step in ["It is the same connection", "finds none of them left", "finds the table again"] {
+            demo.read_until(step)?;
+        }
+        let result = demo.read_until("demo: failover in ")?;
+        ensure!(result.ends_with(" rows acknowledged, 0 lost"), "{}", demo.said);
+        let acknowledged: u64 = result.split(' ').nth(5).context("a number of rows")?.parse()?;
+
+        let export = demo.read_until("export PATH=")?;
+        let count = format!("{export}; pgstead psql app -- -XAtc 'select count(*) from written'");
+        let counts = async || match run(Path::new("sh"), &["-c", &count], &[]).await.and_then(Said::output) {
+            Ok(rows) => rows.trim().parse::<u64>().map_err(|_| rows),
+            Err(error) => Err(error.to_string()),
+        };
+        let rows = bed.wait_for("the printed commands reach the cluster", LATER, counts).await?;
+        ensure!(acknowledged > 0 && rows >= acknowledged, "{rows} rows after {result}");
+
+        demo.process.stdin.as_mut().context("it is piped")?.write_all(b"\n")?;
+        ensure!(demo.read_until("Watch it in a browser")? != link, "a link logs only one browser in");
+        ensure!(demo.interrupt()? == Some(0), "Ctrl-C after the last step is no failure");
+        bed.has_nothing_left().map_err(Error::msg)
+    }
 }

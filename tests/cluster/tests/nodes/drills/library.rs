@@ -135,17 +135,22 @@ library! {
     major_upgrade: changes_leader(1),
 }
 
-#[tokio::test]
-async fn every_listed_drill_is_tested() -> anyhow::Result<()> {
-    let listed = Bed::empty().await?.pgstead(&["drill", "list"]).await?.output()?;
-    let names: Vec<String> =
-        listed.lines().skip(1).filter_map(|line| Some(line.split(' ').next()?.replace('-', "_"))).collect();
-    let (long, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.starts_with("bad_lines"));
-    ensure!(
-        names == [TESTED, super::sick_hosts::TESTED].concat() && long == ["bad_lines", "bad_lines_two_sites"],
-        "{listed}"
-    );
-    Ok(())
+mod quick {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_listed_drill_is_tested() -> anyhow::Result<()> {
+        let listed = Bed::empty().await?.pgstead(&["drill", "list"]).await?.output()?;
+        let names: Vec<String> =
+            listed.lines().skip(1).filter_map(|line| Some(line.split(' ').next()?.replace('-', "_"))).collect();
+        let (long, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.starts_with("bad_lines"));
+        ensure!(
+            names == [TESTED, crate::drills::sick_hosts::TESTED].concat()
+                && long == ["bad_lines", "bad_lines_two_sites"],
+            "{listed}"
+        );
+        Ok(())
+    }
 }
 
 /// These run whole and with their own limits, because a short form would meet only one break.

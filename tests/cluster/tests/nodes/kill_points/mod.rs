@@ -101,13 +101,6 @@ async fn healthy_view(bed: &Testbed) -> Result<ClusterView, String> {
     Err(format!("{:?}: {}", view.health, view.why))
 }
 
-#[test]
-fn every_step_is_killed_before_and_after() {
-    for step in Step::ALL {
-        assert!(!operations(*step).is_empty(), "{step} is passed by no operation");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() -> anyhow::Result<()> {
     let config = LONG_LEASE.to_string();
@@ -425,4 +418,15 @@ async fn copy_begins(bed: &Testbed, number: usize) -> anyhow::Result<()> {
         if all.iter().any(copies) { Ok(()) } else { Err(format!("{all:?}")) }
     };
     bed.wait_for("a copy has begun", LATER, begins).await
+}
+
+mod quick {
+    use super::*;
+
+    #[test]
+    fn every_step_is_killed_before_and_after() {
+        for step in Step::ALL {
+            assert!(!operations(*step).is_empty(), "{step} is passed by no operation");
+        }
+    }
 }

@@ -58,66 +58,73 @@ async fn ports(bed: &Bed) -> anyhow::Result<(Target, Target)> {
     Ok((write, read))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_on_both_ports_live_through_a_switchover_and_a_rolling_restart() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
-    let (write, read) = ports(&bed).await?;
-    let writers = Writers::start(&write, LOAD).await?;
-    writers.all_write_again(Tick::now(), SOON).await?;
-    let mut readers = Vec::new();
-    for gateway in 0..3 {
-        let reader = session(&read.beginning_with(gateway)).await?;
-        reader.batch_execute("set app.tenant = '7'").await?;
-        readers.push(Repeating::start(reader, READ).await?);
-    }
-    let (listener, mut payloads) = write.connect_listening().await?;
-    listener.batch_execute("listen numbers").await?;
-    let notifier = Repeating::start(session(&write.beginning_with(1)).await?, NOTIFY).await?;
+mod quick {
+    use super::*;
 
-    // The switchover waits for an open transaction.
-    let slow = session(&write).await?;
-    slow.batch_execute("begin; insert into written values (-1, 0)").await?;
-    let commit = async {
-        let waits = async || match bed.finding("app", "awaiting_sessions").await {
-            Ok(text) if text.contains("waits for open transactions") => Ok(()),
-            other => Err(format!("{other:?}")),
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn sessions_on_both_ports_live_through_a_switchover_and_a_rolling_restart() -> anyhow::Result<()> {
+        let bed = Bed::with_cluster(3).await?;
+        let (write, read) = ports(&bed).await?;
+        let writers = Writers::start(&write, LOAD).await?;
+        writers.all_write_again(Tick::now(), SOON).await?;
+        let mut readers = Vec::new();
+        for gateway in 0..3 {
+            let reader = session(&read.beginning_with(gateway)).await?;
+            reader.batch_execute("set app.tenant = '7'").await?;
+            readers.push(Repeating::start(reader, READ).await?);
+        }
+        let (listener, mut payloads) = write.connect_listening().await?;
+        listener.batch_execute("listen numbers").await?;
+        let notifier = Repeating::start(session(&write.beginning_with(1)).await?, NOTIFY).await?;
+
+        // The switchover waits for an open transaction.
+        let slow = session(&write).await?;
+        slow.batch_execute("begin; insert into written values (-1, 0)").await?;
+        let commit = async {
+            let waits = async || match bed.finding("app", "awaiting_sessions").await {
+                Ok(text) if text.contains("waits for open transactions") => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+            bed.wait_for("the switchover waits for the transaction", SOON, waits).await?;
+            anyhow::Ok(slow.batch_execute("commit").await?)
         };
-        bed.wait_for("the switchover waits for the transaction", SOON, waits).await?;
-        anyhow::Ok(slow.batch_execute("commit").await?)
-    };
-    let (switched, committed) = tokio::join!(bed.pgstead(&["cluster", "switchover", "app"]), commit);
-    switched?.output()?;
-    committed?;
-    bed.wait_healthy("app", SOON).await?;
-    bed.pgstead(&["cluster", "restart", "app"]).await?.output()?;
-    writers.all_write_again(Tick::now(), SOON).await?;
+        let (switched, committed) = tokio::join!(bed.pgstead(&["cluster", "switchover", "app"]), commit);
+        switched?.output()?;
+        committed?;
+        bed.wait_healthy("app", SOON).await?;
+        bed.pgstead(&["cluster", "restart", "app"]).await?.output()?;
+        writers.all_write_again(Tick::now(), SOON).await?;
 
-    for reader in readers {
-        ensure!(reader.stop().await? > 0);
-    }
-    for number in 0..notifier.stop().await? {
-        let payload = tokio::time::timeout(SOON, payloads.recv()).await?.context("the listener has ended")?;
-        ensure!(payload.as_ref().ok() == Some(&number.to_string()), "expected notification {number}, got {payload:?}");
-    }
-    let written = writers.stop().await;
-    ensure!(written.failures == 0, "{:?}", written.errors);
+        for reader in readers {
+            ensure!(reader.stop().await? > 0);
+        }
+        for number in 0..notifier.stop().await? {
+            let payload = tokio::time::timeout(SOON, payloads.recv()).await?.context("the listener has ended")?;
+            ensure!(
+                payload.as_ref().ok() == Some(&number.to_string()),
+                "expected notification {number}, got {payload:?}"
+            );
+        }
+        let written = writers.stop().await;
+        ensure!(written.failures == 0, "{:?}", written.errors);
 
-    // With `--now`, the open transaction ends long before the patience, and an idle session goes on.
-    bed.pgstead(&["cluster", "update", "app", "--gateway", "switchover_patience=10m"]).await?.output()?;
-    bed.wait_healthy("app", SOON).await?;
-    let idle = session(&write).await?;
-    slow.batch_execute("begin; insert into written values (-2, 0)").await?;
-    let ended = async { slow.batch_execute("select pg_sleep(3600)").await.err() };
-    let (switched, ended) = tokio::join!(bed.pgstead(&["cluster", "switchover", "app", "--now"]), ended);
-    switched?.output()?;
-    ensure!(ended.as_ref().and_then(|error| error.code()) == Some(&SqlState::ADMIN_SHUTDOWN), "{ended:?}");
-    let rows: i64 = idle.query_one("select count(*) from written", &[]).await?.get(0);
-    ensure!(
-        rows == written.acknowledged.len() as i64 + 1,
-        "{rows} rows for {} commits",
-        written.acknowledged.len() + 1
-    );
-    Ok(())
+        // With `--now`, the open transaction ends long before the patience, and an idle session goes on.
+        bed.pgstead(&["cluster", "update", "app", "--gateway", "switchover_patience=10m"]).await?.output()?;
+        bed.wait_healthy("app", SOON).await?;
+        let idle = session(&write).await?;
+        slow.batch_execute("begin; insert into written values (-2, 0)").await?;
+        let ended = async { slow.batch_execute("select pg_sleep(3600)").await.err() };
+        let (switched, ended) = tokio::join!(bed.pgstead(&["cluster", "switchover", "app", "--now"]), ended);
+        switched?.output()?;
+        ensure!(ended.as_ref().and_then(|error| error.code()) == Some(&SqlState::ADMIN_SHUTDOWN), "{ended:?}");
+        let rows: i64 = idle.query_one("select count(*) from written", &[]).await?.get(0);
+        ensure!(
+            rows == written.acknowledged.len() as i64 + 1,
+            "{rows} rows for {} commits",
+            written.acknowledged.len() + 1
+        );
+        Ok(())
+    }
 }
 
 mod long {

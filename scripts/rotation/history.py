@@ -1,0 +1,71 @@
+"""What has passed and failed on this machine, and on which commit. It is one JSON file."""
+
+import json
+import time
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from parts import Part
+
+
+@dataclass(frozen=True)
+class Entry:
+    # The last pass, in seconds since 1970. It is 0 if there was none.
+    passed_at_s: float = 0.0
+    passed_on: str = ""
+    took_s: float = 0.0
+    # Set while the last run is a failure. The next run gets the same seed, so that it meets the same faults.
+    failed_with_seed: int | None = None
+
+
+class History:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        try:
+            stored = json.loads(path.read_bytes() if path.exists() else '{"commit": "", "parts": {}}')
+            # The commit of the last run that chose tests.
+            self.commit: str = stored["commit"]
+            self.entries = {name: Entry(**entry) for name, entry in stored["parts"].items()}
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            raise SystemExit(f"rotation: {path} is no history of tests ({error}); remove it to begin anew") from error
+
+    def of(self, part: Part) -> Entry:
+        return self.entries.get(part.name, Entry())
+
+    def has_failed(self, part: Part) -> bool:
+        return self.of(part).failed_with_seed is not None
+
+    def has_passed_on(self, part: Part, commit: str) -> bool:
+        return self.of(part).passed_on == commit and not self.has_failed(part)
+
+    def calc_expected_s(self, part: Part) -> float:
+        """A command may have to build again what it found built the last time."""
+        took_s = self.of(part).took_s
+        return max(took_s, part.expected_s) if part.command else took_s or part.expected_s
+
+    def note_pass(self, part: Part, commit: str, took_s: float) -> None:
+        self.entries[part.name] = Entry(time.time(), commit, took_s)
+
+    def note_failure(self, part: Part, seed: int) -> None:
+        self.entries[part.name] = replace(self.of(part), failed_with_seed=seed)
+
+    def save(self) -> None:
+        """An interruption leaves the old file or the new one."""
+        parts = {name: asdict(entry) for name, entry in sorted(self.entries.items())}
+        draft = self.path.with_suffix(".new")
+        draft.parent.mkdir(parents=True, exist_ok=True)
+        draft.write_text(json.dumps({"commit": self.commit, "parts": parts}, indent=1))
+        draft.replace(self.path)
+
+    def render(self, parts: list[Part], commit: str) -> str:
+        """One line for each tier and each command. A tier has last passed when its most overdue test did."""
+        lines = [f"{'PART':<16} {'TESTS':>5} {'FAILING':>7} {'NEVER PASSED':>12} {'THIS COMMIT':>11}  LAST PASSED"]
+        for group in dict.fromkeys(part.group for part in parts):
+            own = [part for part in parts if part.group == group]
+            oldest = min(map(self.of, own), key=lambda entry: entry.passed_at_s)
+            when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(oldest.passed_at_s))
+            last = f"{when} on {oldest.passed_on}" if oldest.passed_on else "never"
+            failing, never = sum(map(self.has_failed, own)), sum(not self.of(part).passed_on for part in own)
+            current = sum(self.has_passed_on(part, commit) for part in own)
+            lines.append(f"{group:<16} {len(own):>5} {failing:>7} {never:>12} {current:>11}  {last}")
+        return "\n".join(lines)

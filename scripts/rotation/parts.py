@@ -1,0 +1,86 @@
+"""Everything that can be run: each test beyond the quick tier, and the commands that test something else."""
+
+import json
+import re
+import subprocess
+from dataclasses import dataclass
+
+# The expected seconds of a test that has never run on this machine.
+TIER_TEST_S = {"postgres": 10.0, "wide": 60.0, "slow": 300.0, "long": 600.0}
+
+
+@dataclass(frozen=True)
+class Part:
+    """One test or one command. Its name is its key in the history."""
+
+    name: str
+    expected_s: float
+    # The tier of a test, or the shell line of a command. $SEED is new for each run, unless the part has failed.
+    tier: str = ""
+    command: str = ""
+    # False for a part that takes hours, or needs more of the machine than root and Debian's packages.
+    is_in_ci: bool = True
+    # Names of files and folders that concern a command.
+    about: str = ""
+
+    @property
+    def group(self) -> str:
+        return self.tier or self.name
+
+    @property
+    def words(self) -> set[str]:
+        """The names of a test's crate and modules, without the test's own."""
+        return words_of(self.name.rpartition("::")[0] if self.tier else self.about)
+
+
+def words_of(path: str) -> set[str]:
+    """The steps of a file's or a module's path, in the singular."""
+    steps = re.split(r"::|[/ ]|pgstead-", re.sub(r"\.\w+$", "", path))
+    common = {"", "src", "test", "mod", "main", "lib", "manager", "cluster-test", "node", "slow", "long"}
+    return {step.removesuffix("s") for step in steps} - common
+
+
+def make(target: str, minutes: float) -> Part:
+    return Part(target, minutes * 60, command=f"make {target}", is_in_ci=False)
+
+
+ALWAYS = [make("verify", 30), make("test", 15)]
+ROTATING = [
+    # The debug build takes the release's place, so this tests everything about the package but its size.
+    Part(
+        "package-scripts",
+        240,
+        command="PGSTEAD_BIN=target/debug/pgstead COMPRESSION_LEVEL=1 make package",
+        about="packaging package",
+    ),
+    Part("package", 2100, command="make package"),
+    Part(
+        "drill-random",
+        300,
+        command='PGSTEAD_BIN=target/debug/pgstead make drill-random MINUTES=3 SEED="$SEED"',
+        about="random situations assessments",
+    ),
+]
+LONG = [
+    Part("alerts", 60, command="scripts/test-alerts.sh", is_in_ci=False),
+    Part("isolated", 3600, command="scripts/setup.sh postgres-tier && scripts/test.sh isolated", is_in_ci=False),
+    Part("microvm", 14400, command="scripts/setup.sh slow-tier && scripts/test.sh microvm", is_in_ci=False),
+    *(make(target, 20) for target in ["drivers", "switchovers", "upgrade", "try-package", "try-ansible", "try-readme"]),
+    *(make(target, 20) for target in ["try-reboot", "docker", "try-ci", "faults"]),
+    Part("vm", 7200, command="make vm BODIES=all", is_in_ci=False),
+]
+
+
+def list_tests(tier: str) -> list[Part]:
+    """Asks the runner, so that a new test needs no entry anywhere."""
+    listed = subprocess.run(["scripts/test.sh", "--list", tier], stdout=subprocess.PIPE, check=True).stdout
+    return [
+        Part(f"{program} {name}", TIER_TEST_S[tier], tier=tier, is_in_ci=tier != "long")
+        for program, suite in json.loads(listed)["rust-suites"].items()
+        for name, test in suite["testcases"].items()
+        if test["filter-match"]["status"] == "matches"
+    ]
+
+
+def list_all() -> list[Part]:
+    return [*ALWAYS, *(test for tier in TIER_TEST_S for test in list_tests(tier)), *ROTATING, *LONG]

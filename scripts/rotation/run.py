@@ -1,0 +1,95 @@
+"""Runs parts, and writes each outcome into the history."""
+
+import math
+import os
+import subprocess
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from xml.etree import ElementTree
+
+from choice import near, next_batch, oldest_first
+from history import History
+from parts import Part
+
+
+def say(text: str) -> None:
+    print(f"rotation: {text}", flush=True)
+
+
+def read_report(path: Path) -> dict[str, float | None]:
+    """The seconds of each test that has passed, and None for each that has failed."""
+    if not path.exists():
+        return {}
+    return {
+        f"{case.attrib['classname']} {case.attrib['name']}": (
+            None if any(child.tag in ("failure", "error", "skipped") for child in case) else float(case.attrib["time"])
+        )
+        for case in ElementTree.parse(path).iter("testcase")
+    }
+
+
+@dataclass
+class Run:
+    history: History
+    commit: str
+    seed: int
+    done: set[Part] = field(default_factory=set)
+    failed: list[str] = field(default_factory=list)
+    # The runner's summary of each batch.
+    closing_lines: list[str] = field(default_factory=list)
+    tiers_set_up: set[str] = field(default_factory=set)
+
+    def choose(self, parts: list[Part], changed_paths: list[str], budget_s: float) -> None:
+        """What has failed runs whatever it costs. Changes get half of the rest, so that the rotation goes on."""
+        end_s = time.monotonic() + budget_s
+        queue = oldest_first([part for part in parts if part.is_in_ci], self.history, self.seed)
+        self.work_through([part for part in queue if self.history.has_failed(part)], "failed last time")
+        self.work_through(near(queue, changed_paths), "near the changes", (time.monotonic() + end_s) / 2)
+        self.work_through(queue, "passed longest ago", end_s)
+
+    def work_through(self, queue: list[Part], why: str, end_s: float = math.inf) -> None:
+        while batch := next_batch([it for it in queue if it not in self.done], self.history, end_s - time.monotonic()):
+            waiting = sum(part not in self.done for part in queue)
+            say(f"{batch[0].group}, {len(batch)} of the {waiting} parts that are waiting ({why})")
+            if batch[0].tier:
+                self.run_tests(batch)
+            else:
+                self.run_command(batch[0])
+            self.done.update(batch)
+            self.history.save()
+
+    def note(self, part: Part, took_s: float | None, seed: int) -> None:
+        if took_s is None:
+            self.failed.append(part.name)
+            self.history.note_failure(part, seed)
+        else:
+            self.history.note_pass(part, self.commit, took_s)
+
+    def run_command(self, part: Part) -> None:
+        earlier = self.history.of(part).failed_with_seed
+        seed, begun_s = self.seed if earlier is None else earlier, time.monotonic()
+        status = subprocess.run(["bash", "-c", part.command], env={**os.environ, "SEED": str(seed)}).returncode
+        self.note(part, time.monotonic() - begun_s if status == 0 else None, seed)
+
+    def run_tests(self, batch: list[Part]) -> None:
+        tier = batch[0].tier
+        if tier not in self.tiers_set_up:
+            self.tiers_set_up.add(tier)
+            if subprocess.run(["scripts/setup.sh", f"{tier}-tier"]).returncode != 0:
+                self.failed.append(f"the setup of the tier {tier}")
+        report = Path("target/nextest", tier, "junit.xml")
+        report.unlink(missing_ok=True)
+        chosen = " | ".join("(binary_id(={}) & test(={}))".format(*part.name.split(" ")) for part in batch)
+        with subprocess.Popen(["scripts/test.sh", tier, chosen], stdout=subprocess.PIPE) as runner:
+            for line in (raw.decode(errors="replace") for raw in runner.stdout or []):
+                print(line, end="", flush=True)
+                if line.lstrip().startswith("Summary ["):
+                    self.closing_lines.append(line.rstrip())
+        outcomes, failures = read_report(report), len(self.failed)
+        for part in batch:
+            self.note(part, outcomes.get(part.name), self.seed)
+        if runner.returncode != 0 and len(self.failed) == failures:
+            # The script has found files that the tests left, and cannot know whose they are.
+            for part in batch:
+                self.note(part, None, self.seed)
