@@ -44,3 +44,22 @@ library! {
     replay_blocked: 2,
     replay_behind: 2,
 }
+
+/// The replay would take far longer than the drill waits. The cut leaves the old leader with WAL that no standby has.
+const DIVERGED_BESIDE_SLOW_REPLAY: &str = "give_up_after = '10s'\n\
+    [[fault]]\ndo = 'slow-replay'\non = 'other-standby'\ndelay = '200ms'\nfor = '4s'\n\
+    [[fault]]\ndo = 'large-transaction'\nsize_mb = 90\nafter = '0s'\n\
+    [[fault]]\ndo = 'cut-off'\non = 'leader'\nfor = '3s'\nafter = '1s'\n\
+    [[fault]]\ndo = 'kill-host'\non = 'leader'\nfor = '3s'\nafter = '1s'";
+
+#[tokio::test]
+async fn a_diverged_old_leader_ends_the_wait_for_a_slow_replay() -> anyhow::Result<()> {
+    if !has_root()? {
+        return Ok(());
+    }
+    let bed = Bed::empty().await?;
+    bed.drill(&format!("{} {ANY_SPEED}", bed.drill_file(DIVERGED_BESIDE_SLOW_REPLAY)?), &[], 0).await?;
+    let verdict = bed.verdict()?;
+    ensure!(measured(&verdict, "leader_changes") >= Some(1) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
+    bed.has_nothing_left().map_err(Error::msg)
+}
