@@ -9,7 +9,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochConfig, EpochReason};
 use pgstead_types::report::wal_marks::{WalMarks, WalRange};
 use pgstead_types::report::{MemberReport, PromiseAnswer, StandbySeen};
-use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Position, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Position, Step, Tick};
 use std::collections::BTreeSet;
 
 /// The last report about a member's current data, however old.
@@ -146,6 +146,7 @@ pub(crate) fn awaits_second_copy(
     let until = |one: &Incarnation| {
         let member = cluster.members.get(&one.member).filter(|member| member.current() == *one)?;
         let until = match observed.fresh(cluster, member.id, policy) {
+            Some(report) if is_stuck_with_no_more(cluster, report, chosen.position) => return None,
             Some(_) if is_starting(cluster, observed, policy, member.id) => since + policy.recovery_patience,
             Some(_) if health::is_healthy(cluster, observed, policy, member.id) => since + policy.shrink_after,
             Some(_) => return None,
@@ -167,6 +168,13 @@ pub(crate) fn awaits_second_copy(
         policy.shrink_after.as_secs()
     );
     Some((until, Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)))
+}
+
+/// Whether a standby has failed to end its WAL receiver, which happens on a hung disk, and has shown that it has no WAL beyond `chosen`.
+fn is_stuck_with_no_more(cluster: &ClusterRecord, report: &MemberReport, chosen: Position) -> bool {
+    let position = report.as_standby().filter(|it| !it.may_have_had_more).and_then(|it| it.position);
+    report.working.as_ref().is_some_and(|it| it.step == Step::CutUpstream && (it.attempt > 1 || it.error.is_some()))
+        && position.is_some_and(|position| cluster.is_prefix(position, chosen))
 }
 
 /// The finding for an election whose best candidate lacks `range`.
@@ -211,6 +219,7 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
 mod tests {
     use crate::observed::testing::*;
     use pgstead_types::record::{ClusterChange, EpochReason};
+    use pgstead_types::report::Working;
     use std::time::Duration;
 
     /// Both standbys have promised after a restart of their hosts, and the leader's last report is lost.
@@ -235,6 +244,28 @@ mod tests {
         let trusted = |world: World, name| world.on_standby(name, |standby| standby.may_have_had_more = false);
         let other = chosen(&mut ["b", "c"].into_iter().fold(with_leader(), trusted));
         assert!(other.is_some_and(|other| other != member("a")));
+    }
+
+    #[test]
+    fn a_standby_that_cannot_end_its_receiver_is_awaited_only_if_it_has_more_wal() {
+        let elects = |attempt, lsn| {
+            let working =
+                Working { step: super::Step::CutUpstream, elapsed_ms: 0, attempt, percent: None, error: None };
+            let mut world = ["a", "b"].into_iter().fold(
+                world()
+                    .leader("a")
+                    .standby("b", lag(0))
+                    .standby("c", lag(0))
+                    .electing(EpochReason::PostgresEnded, None),
+                |world, name| world.promised(name, 2, at(2, END)),
+            );
+            world = world.on_standby("a", |it| it.may_have_had_more = true);
+            world =
+                world.on_standby("c", |it| it.position = Some(at(2, lsn))).report("c", |it| it.working = Some(working));
+            world.decide();
+            chosen(&mut world.later(Duration::from_secs(11))).is_some()
+        };
+        assert_eq!([elects(2, END), elects(1, END), elects(2, END + 8)], [true, false, false]);
     }
 
     #[test]

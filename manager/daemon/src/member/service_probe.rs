@@ -38,7 +38,7 @@ impl ServiceProbe {
             match seen.filter(|seen| !matches!(seen.postgres, PostgresSeen::Down { .. } | PostgresSeen::Starting)) {
                 Some(seen) => {
                     let (logins, finding) = logins.look(&self.context, &self.instance, cluster, &seen, &wake).await;
-                    let (flush, trouble) = flushes.look(&self.instance, &cluster.spec, &seen, suspicion, &wake);
+                    let (flush, trouble) = flushes.look(&self.instance, cluster, &seen, suspicion, &wake);
                     let flush_us = flush.map(|flush| u64::try_from(flush.as_micros()).unwrap_or(u64::MAX));
                     self.reports
                         .put_service(self.member, Service { seen: ServiceSeen { logins, flush_us }, trouble, finding });

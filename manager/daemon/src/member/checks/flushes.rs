@@ -2,9 +2,9 @@
 
 use crate::member::periodic::Periodic;
 use pgstead_replication::AnyInstance;
+use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::service::STALLED_FLUSH;
 use pgstead_types::report::{MemberReport, PostgresSeen};
-use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Lsn, Trouble};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,21 +36,23 @@ impl FlushWatch {
     pub fn look(
         &mut self,
         instance: &Arc<AnyInstance>,
-        spec: &ClusterSpec,
+        cluster: &ClusterRecord,
         seen: &MemberReport,
         suspicion: Duration,
         wake: &Arc<Notify>,
     ) -> (Option<Duration>, Option<Trouble>) {
+        let spec = &cluster.spec;
         if let Some(Some(time)) = self.flush.take() {
             self.note(time);
         }
         if self.flush.is_due(FLUSH_EVERY) {
-            // A WAL receiver reads no message while it flushes, so only a silent one can be waiting for its disk.
-            let receiver = seen.as_standby().and_then(|standby| standby.receiver);
-            let is_silent =
-                receiver.is_some_and(|it| it.streaming && Duration::from_millis(it.silent_ms) >= STALLED_FLUSH);
+            // A WAL receiver reads no message while it flushes, so only a silent one can be waiting for its disk. In a change of leader,
+            // the member's loop may itself wait for that receiver, and its report does not show the silence.
+            let may_wait = seen.as_standby().and_then(|standby| standby.receiver).is_some_and(|it| {
+                it.streaming && (Duration::from_millis(it.silent_ms) >= STALLED_FLUSH || !cluster.is_confirmed())
+            });
             // Under a limit of writes, one large flush of Postgres may take seconds on a sound disk.
-            let asks_postgres = (seen.as_primary().is_some() || is_silent) && spec.io_limits.is_none();
+            let asks_postgres = (seen.as_primary().is_some() || may_wait) && spec.io_limits.is_none();
             let instance = instance.clone();
             self.flush.start(Some(wake), async move {
                 let time = instance.time_flush().await.ok();
