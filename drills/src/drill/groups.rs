@@ -111,6 +111,11 @@ pub fn has_safe_way(standing: &[&Aimed<'_>], begun: &[Aimed<'_>], spread: &Sprea
     if lost.iter().any(|name| is_leader(name, spread)) {
         // A standby that has crashed may have forgotten commits. Only the leader could show that it has not.
         lost.extend(hit_by(begun, may_crash));
+    } else if standing.iter().any(|(fault, _)| fault.action.takes_host()) {
+        // Nor can a leader whose host has restarted vouch for itself, while the standby that may have its last commits is away.
+        let restarts =
+            |fault: &Fault| fault.action == Action::KillHost || (fault.action == Action::FailDisk && fault.whole_host);
+        lost.extend(hit_by(begun, restarts).into_iter().filter(|name| is_leader(name, spread)));
     }
     lost.is_empty() || standing.iter().all(|(fault, _)| !fault.action.lasts()) || survived(spread, &lost).is_ok()
 }
@@ -198,6 +203,13 @@ mod tests {
         assert!(!is_safe_without(1, &["kill-host standby", "kill-host leader"]));
         assert!(is_safe_without(1, &["freeze-host standby", "kill-host leader"]));
         assert!(is_safe_without(1, &["kill-host leader", "slow-replay standby"]));
+    }
+
+    #[test]
+    fn a_leader_whose_host_has_restarted_counts_again_once_every_standby_is_back() {
+        assert!(!is_safe_without(1, &["kill-host leader", "freeze-host standby"]));
+        assert!(is_safe_without(1, &["freeze-host leader", "freeze-host standby"]));
+        assert!(is_safe_without(1, &["kill-host other-standby", "freeze-host standby"]));
     }
 
     #[test]

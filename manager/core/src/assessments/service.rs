@@ -1,13 +1,19 @@
 //! Judges the members' test logins and flush times. A symptom that the standbys share is no reason to change the leader.
 
 use super::promises::could_promise;
+use super::{lease, pause};
 use crate::observed::{Observed, Presence, witnesses};
 use crate::quorum::electable;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::record::{ClusterRecord, Leadership, MemberRecord};
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::report::service::{Logins, SLOW_FLUSH, STALLED_FLUSH, ServiceSeen};
 use pgstead_types::{Finding, FindingCode, MemberId, Trouble};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A disk must be this many times faster than a slow one to be worth a change of leader.
+const FASTER_MIN: u32 = 10;
 
 pub(crate) fn of<'a>(
     cluster: &ClusterRecord,
@@ -27,6 +33,24 @@ pub(crate) fn does_worse(cluster: &ClusterRecord, observed: &Observed, member: M
     };
     (own.logins_fail() || own.flushes_slower_than(STALLED_FLUSH))
         && cluster.members.keys().filter_map(|id| observed.last(cluster, *id)).any(|it| does_better(&it.service))
+}
+
+pub(crate) fn is_far_slower(own: Duration, other: Duration) -> bool {
+    own >= SLOW_FLUSH && other < SLOW_FLUSH && other * FASTER_MIN <= own
+}
+
+/// The members that an election avoids because another one has a far faster disk: a promotion flushes dozens of times.
+/// Speed never outweighs the member that was asked for, a pause, or commits that an asynchronous cluster could lose.
+pub(crate) fn slow_candidates(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
+    let Leadership::Electing { preferred, .. } = cluster.leadership else { return BTreeSet::new() };
+    if lease::asynchronous_config(cluster).is_some() || pause::kept_leader(cluster, observed).is_some() {
+        return BTreeSet::new();
+    }
+    let flush_of = |member: &MemberId| observed.last(cluster, *member)?.service.flush();
+    let fastest = cluster.members.keys().filter_map(flush_of).min();
+    let is_slow =
+        |member: &MemberId| flush_of(member).zip(fastest).is_some_and(|(own, other)| is_far_slower(own, other));
+    cluster.members.keys().copied().filter(|member| Some(*member) != preferred && is_slow(member)).collect()
 }
 
 /// Whether the leader and at least one standby refuse even pgstead's own logins, and no standby accepts any. A database that was renamed

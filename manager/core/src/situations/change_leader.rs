@@ -51,8 +51,9 @@ pub(crate) fn after_loss(
         );
         findings.push(Finding::error(FindingCode::LeadersLostRepeatedly, text).on_cluster(cluster.id));
         // After several lost leaders, the next failover is delayed, but only if the leader still runs. If it is down, the delay would be
-        // downtime.
-        if let (true, Some((_, last))) = (still_runs(reason), earlier.last())
+        // downtime. A successor that has never admitted clients is no better, but only the first such one in a row is left at once.
+        let is_first_unconfirmed = !cluster.is_confirmed() && cluster.configs.len() == 2;
+        if let (true, Some((_, last))) = (still_runs(reason) && !is_first_unconfirmed, earlier.last())
             && now < *last + policy.brake
         {
             let until = *last + policy.brake;

@@ -8,7 +8,7 @@ use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::pause;
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
 use crate::assessments::{
-    checked_wal, equal_candidates, far_standbys, health, lease, missing_software, recovered_record,
+    checked_wal, equal_candidates, far_standbys, health, lease, missing_software, recovered_record, service,
 };
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
@@ -65,6 +65,7 @@ pub(crate) fn plan(
         };
     }
     let mut passed_over = missing_software::not_elected(cluster, observed);
+    passed_over.extend(service::slow_candidates(cluster, observed));
     // A member that is about to go down by plan leads only if no other has as much WAL.
     passed_over.extend(cluster.members.keys().filter(|id| cluster.withdraws(**id)));
     if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {

@@ -1,7 +1,7 @@
-//! If the candidate with the most WAL is unhealthy or never leads, another candidate first fetches the missing WAL from it, and then leads.
+//! If the candidate with the most WAL is unhealthy, slow or never leads, another candidate first fetches the missing WAL from it, and then leads.
 
 use crate::assessments::promises::Promises;
-use crate::assessments::{health, lease};
+use crate::assessments::{health, lease, service};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 fn cannot_lead(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
     let mut all = health::unfit(cluster, observed);
+    all.extend(service::slow_candidates(cluster, observed));
     all.extend(cluster.members.keys().filter(|member| cluster.is_barred(**member)));
     all
 }

@@ -9,13 +9,11 @@ use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Switchover};
-use pgstead_types::report::service::{Logins, SLOW_FLUSH, login_test_interval};
+use pgstead_types::report::service::{Logins, login_test_interval};
 use pgstead_types::report::{MemberReport, PrimarySeen};
 use pgstead_types::{Finding, FindingCode, MemberId, OperationId};
 use std::time::Duration;
 
-/// A standby's disk must be this many times faster than the leader's to be worth a switchover.
-const FASTER_MIN: u32 = 10;
 /// The time for a test login and its report.
 const TEST_TIME: Duration = Duration::from_secs(1);
 
@@ -108,10 +106,9 @@ pub(super) fn leave_slow_disk(
     leader: MemberId,
 ) -> Plan {
     let flush_of = |member| service::of(cluster, observed, policy, member)?.flush();
-    let own = flush_of(leader).filter(|own| *own >= SLOW_FLUSH);
-    let is_far_better = |member: &MemberId| {
-        own.zip(flush_of(*member)).is_some_and(|(own, other)| other < SLOW_FLUSH && other * FASTER_MIN <= own)
-    };
+    let own = flush_of(leader);
+    let is_far_better =
+        |member: &MemberId| own.zip(flush_of(*member)).is_some_and(|(own, other)| service::is_far_slower(own, other));
     if !cluster.members.keys().any(is_far_better) {
         memory.service.slow = None;
         return Plan::default();

@@ -318,6 +318,19 @@ fn repeated_losses_of_leaders_are_reported_and_delay_changes_that_can_wait() {
 }
 
 #[test]
+fn repeated_losses_do_not_delay_leaving_a_successor_that_no_standby_can_reach() {
+    use pgstead_types::report::Upstream;
+    let mut world = ["a", "b", "c"].into_iter().fold(three(), |world, name| world.promised(name, 2, at(2, END)));
+    world = world.chosen("b", set(&["a", "c"], 1)).promotes("b").noted("b");
+    for name in ["a", "c"] {
+        world = world.on_standby(name, |standby| standby.upstream = Some(Upstream::of(member("b"), Epoch(2))));
+    }
+    world.memory.lost = vec![(Epoch(1), member("a"), world.observed.now); world.policy.lost_max];
+    assert_eq!(world.decide().change, None);
+    assert_eq!(begins(&world.later(Duration::from_secs(6)).decide()), Some(EpochReason::CutFromStandbys));
+}
+
+#[test]
 fn a_crashed_leader_is_preferred_where_the_spec_says_so_and_not_for_ever() {
     let preferred = |world: &mut World| match world.decide().change {
         Some(ClusterChange::BeginEpoch { preferred, .. }) => preferred,

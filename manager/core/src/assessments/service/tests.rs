@@ -1,9 +1,8 @@
 //! Tests that a symptom of all members keeps no other rule from acting.
 
 use super::*;
-use crate::observed::testing::{World, lag, member, world};
-use pgstead_types::record::ClusterChange;
-use std::time::Duration;
+use crate::observed::testing::{END, World, at, lag, member, world};
+use pgstead_types::record::{ClusterChange, EpochReason};
 
 fn refusing(names: &[&str]) -> World {
     refusing_logins(names, false)
@@ -67,4 +66,23 @@ fn standbys_that_hear_nothing_while_their_disks_hang_do_not_depose_the_leader() 
 fn a_leader_without_a_standby_keeps_its_sessions_although_it_refuses_logins() {
     let refused = Logins::Refused { why: "FATAL".into(), is_general: true };
     assert!(!begins_epoch_within_a_minute(world().leader("a").report("a", |it| it.service.logins = Some(refused))));
+}
+
+#[test]
+fn a_standby_with_a_slow_disk_leads_only_if_no_faster_one_has_or_can_fetch_its_wal() {
+    let decide = |flushes_us: [u64; 2], more_wal: u64, preferred| {
+        let world = refusing(&[]).electing(EpochReason::NodeLost, preferred).gone("a");
+        let world = world.promised("b", 2, at(2, END)).promised("c", 2, at(2, END + more_wal));
+        let world = world.report("b", |it| it.service.flush_us = Some(flushes_us[0]));
+        match world.report("c", |it| it.service.flush_us = Some(flushes_us[1])).decide().change {
+            Some(ClusterChange::Choose { leader, .. }) => ("leads", leader.member),
+            Some(ClusterChange::FetchLog { fetch }) => ("fetches", fetch.to.member),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(decide([100, 500_000], 0, None), ("leads", member("b")));
+    assert_eq!(decide([500_000, 100], 0, None), ("leads", member("c")));
+    assert_eq!(decide([100, 500_000], 8, None), ("fetches", member("b")));
+    assert_eq!(decide([100_000, 500_000], 8, None), ("leads", member("c")));
+    assert_eq!(decide([100, 500_000], 0, Some("c")), ("leads", member("c")));
 }
