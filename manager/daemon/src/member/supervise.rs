@@ -144,6 +144,7 @@ async fn task(
         reload_after: None,
         refused_sessions: None,
         watch: Default::default(),
+        receiver: Default::default(),
         marks: MarksFile::load(&context.layout.members(), member.id),
         background: Background::new(&notes),
         removal: Default::default(),

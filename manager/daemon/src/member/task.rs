@@ -2,7 +2,9 @@
 //! it in notes on disk, so a daemon that is killed at any point continues where it was. `background` is the second half.
 
 use super::background::Background;
-use super::checks::{client_rules, false_wal_sender, health_watch, oversized_report, process_exit, refused_symlinks};
+use super::checks::{
+    client_rules, false_wal_sender, health_watch, missing_receiver, oversized_report, process_exit, refused_symlinks,
+};
 use super::context::NodeContext;
 use super::marks_file::MarksFile;
 use super::observe::Observer;
@@ -70,6 +72,7 @@ pub struct MemberTask {
     pub(super) reload_after: Option<Tick>,
     pub(super) refused_sessions: Option<RefusedSessions>,
     pub(super) watch: health_watch::HealthWatch,
+    pub(super) receiver: missing_receiver::ReceiverWatch,
     pub(super) certificates: certificates::Certificates,
     pub(super) source: source_watch::SourceWatch,
     pub(super) rest: rest::RestWatch,
@@ -186,9 +189,13 @@ impl MemberTask {
         let mut seen = self.observe(cluster, wake).await;
         let copiers = self.context.instances.served_copies().copiers(self.member, cluster.epoch, Tick::now());
         let Next { action, findings } = decide_while_serving(cluster, self.member, &seen, &copiers);
-        let is_idle = action.is_none();
+        let source =
+            |of| instance_config::upstream(&self.context, cluster, cluster.members.get(&self.member)?, of).ok();
+        let restart = self.receiver.needs_restart(&self.instance, (cluster, &seen), source, wake);
+        let restart = restart.then_some(Action::StopCleanly { planned: None });
+        let is_idle = action.is_none() && restart.is_none();
         self.removal.take();
-        let action = action.filter(|action| self.may_begin(cluster, &seen, action));
+        let action = restart.or_else(|| action.filter(|action| self.may_begin(cluster, &seen, action)));
         let needs_restart = self.exchange(cluster, &mut seen, action.as_ref().map(Action::step), wake).await && is_idle;
         seen.findings.extend(findings);
         self.add_findings(cluster, &mut seen).await;

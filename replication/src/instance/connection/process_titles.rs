@@ -64,6 +64,11 @@ pub fn is_streaming_receiver(title: &str) -> bool {
         && !is_client(title)
 }
 
+pub fn is_receiver(title: &str) -> bool {
+    activity(title).is_some_and(|activity| activity.split_whitespace().next() == Some("walreceiver"))
+        && !is_client(title)
+}
+
 pub fn is_archiver(title: &str) -> bool {
     activity(title).is_some_and(|activity| activity.split_whitespace().next() == Some("archiver")) && !is_client(title)
 }

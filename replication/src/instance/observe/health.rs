@@ -29,6 +29,9 @@ pub struct RecoveryProgress {
     /// A WAL receiver streams, and is neither stopped nor waiting for its disk.
     #[serde(default)]
     pub streams: bool,
+    /// A WAL receiver exists, even if it still connects. `pg_stat_wal_receiver` shows it only afterwards.
+    #[serde(default)]
+    pub has_receiver: bool,
 }
 
 impl RecoveryProgress {
@@ -58,7 +61,8 @@ impl Instance {
             matches!(stat.state, 'R' | 'S')
                 && process_titles::is_streaming_receiver(&process_titles::title_of(stat.pid))
         });
-        Some(RecoveryProgress { title, read_mib: read.unwrap_or(0) >> 20, sleeps, streams })
+        let has_receiver = children.iter().any(|stat| process_titles::is_receiver(&process_titles::title_of(stat.pid)));
+        Some(RecoveryProgress { title, read_mib: read.unwrap_or(0) >> 20, sleeps, streams, has_receiver })
     }
 
     /// Whether the control file says that pages have checksums.

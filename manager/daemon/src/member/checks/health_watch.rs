@@ -244,7 +244,7 @@ impl HealthWatch {
             self.stuck = seen.incarnation().map(|of| (of, why.clone()));
             return Some(Trouble::RecoveryStuck { why });
         }
-        let mark = RecoveryProgress { sleeps: false, streams: false, ..progress };
+        let mark = RecoveryProgress { sleeps: false, streams: false, has_receiver: false, ..progress };
         match &self.recovery {
             Some((before, since)) if *before == mark => {
                 let stuck = now.since(*since) >= STUCK;
@@ -322,7 +322,7 @@ mod tests {
             (1..60).any(|second| {
                 let title = format!("startup recovering {:024X}", second * segments_per_minute / 60);
                 watch.note(
-                    &RecoveryProgress { title, read_mib: 0, sleeps, streams: false },
+                    &RecoveryProgress { title, read_mib: 0, sleeps, streams: false, has_receiver: false },
                     Tick::from_millis(second * 1000),
                 )
             })

@@ -10,6 +10,7 @@ pub mod huge_pages;
 pub mod inherited_prepared;
 pub mod limits;
 pub mod logins;
+pub mod missing_receiver;
 pub mod oversized_report;
 pub mod postgres_versions;
 pub mod process_exit;

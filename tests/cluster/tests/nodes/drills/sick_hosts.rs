@@ -3,6 +3,7 @@
 use super::{has_root, measured};
 use crate::support::Bed;
 use anyhow::{Error, ensure};
+use pgstead_cluster_tests::fixtures::Pinned;
 use serde_json::Value;
 
 /// Loose enough for a busy machine. Without a reaction, each of these outages lasts for ever or for minutes.
@@ -59,6 +60,23 @@ async fn a_diverged_old_leader_ends_the_wait_for_a_slow_replay() -> anyhow::Resu
     }
     let bed = Bed::empty().await?;
     bed.drill(&format!("{} {ANY_SPEED}", bed.drill_file(DIVERGED_BESIDE_SLOW_REPLAY)?), &[], 0).await?;
+    let verdict = bed.verdict()?;
+    ensure!(measured(&verdict, "leader_changes") >= Some(1) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
+    bed.has_nothing_left().map_err(Error::msg)
+}
+
+/// On Postgres 18, the standby's first WAL receiver for the new leader dies in its start, and no other follows.
+const NO_RECEIVER_AFTER_A_FAILOVER: &str = "give_up_after = '10s'\n\
+    [[fault]]\ndo = 'refuse-logins'\non = 'other-standby'\nfor = '9s'\n\
+    [[fault]]\ndo = 'cut-inbound'\non = 'leader'\nfor = '8s'\nafter = '4s'";
+
+#[tokio::test]
+async fn a_standby_that_starts_no_wal_receiver_is_restarted_for_its_new_leader() -> anyhow::Result<()> {
+    if !has_root()? {
+        return Ok(());
+    }
+    let (bed, postgres) = (Bed::empty().await?, format!("--postgres-bin={}", Pinned::V18.bin()?.display()));
+    bed.drill(&format!("{} {ANY_SPEED}", bed.drill_file(NO_RECEIVER_AFTER_A_FAILOVER)?), &[&postgres], 0).await?;
     let verdict = bed.verdict()?;
     ensure!(measured(&verdict, "leader_changes") >= Some(1) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
     bed.has_nothing_left().map_err(Error::msg)
