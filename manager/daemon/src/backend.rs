@@ -4,7 +4,6 @@ use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::leader_changes::AskedBy;
 use crate::admin_requests::node_backend::{NodeBackend, REMOVE_ORPHAN, REMOVE_SNAPSHOT, node_of};
 use crate::admin_requests::spec_checks::UpdateAsked;
-use crate::backups::status;
 use crate::controller::raft_membership;
 use crate::network::calls::FOR_OPERATOR;
 use crate::network::peers::{Lane, PeerError};
@@ -526,7 +525,7 @@ impl NodeBackend {
         observations.findings.extend(found.into_iter().flatten());
         let is_reachable = |node: NodeId| observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
         observations.replaceable = self.replaceable(&record, &view.observed, &is_reachable);
-        observations.archives = status::reported(&record, &view.observed, now);
+        observations.archives = pgstead_core::reported_archives(&record, &view.observed, now);
         observations.archives.sort_by_key(|seen| seen.cluster);
         Some(observations)
     }

@@ -1,13 +1,14 @@
 //! The simulated controller loop around the real `Agenda`. Like the daemon's loop, it passes reports on, takes a turn when the agenda asks
 //! for one or a tick has passed, and proposes the results.
 
-use crate::chores::{Chore, Chores};
+use crate::chores::Chores;
 use crate::invariants::agenda_misses_nothing::{self, Pace};
 use crate::invariants::{evidence_decides_nothing, hooks_delay_no_failover};
 use crate::lease::Granting;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
 use pgstead_consensus::ProposeError;
+use pgstead_core::chores::ChoreKind;
 use pgstead_core::{Agenda, Observed, ProposalEnd, Silence};
 use pgstead_types::record::{ClusterChange, Command, Record};
 use pgstead_types::report::update::ReportUpdate;
@@ -40,7 +41,7 @@ pub struct Controller {
 #[derive(Clone, Copy)]
 pub(crate) enum Proposer {
     Agenda(ClusterId),
-    Chore(Chore),
+    Chore(ChoreKind),
 }
 
 /// The controller's findings about the simulated cluster. Failure messages show their texts.
@@ -238,13 +239,15 @@ impl World {
         }
     }
 
-    pub(crate) fn propose_as(&mut self, n: usize, proposer: Proposer, command: Command) {
+    /// Returns the ticket of the proposal.
+    pub(crate) fn propose_as(&mut self, n: usize, proposer: Proposer, command: Command) -> u64 {
         self.serial += 1;
         let ticket = self.serial;
         if let Some(controller) = self.controller_mut(n) {
             controller.proposals.insert(ticket, proposer);
             self.raft.propose(n, ticket, command);
         }
+        ticket
     }
 
     /// Takes Raft's answer to a proposal. After a failure of Raft, the proposer pauses for a tick.
@@ -276,7 +279,7 @@ impl World {
                 controller.agenda.on_proposal_ended(cluster, end, now);
                 self.wake_if_wanted(n);
             }
-            Some(Proposer::Chore(chore)) => self.end_chore(n, chore, outcome),
+            Some(Proposer::Chore(kind)) => self.end_job(n, kind, ticket, outcome),
             None => {}
         }
     }

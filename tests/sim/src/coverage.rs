@@ -1,9 +1,9 @@
 //! Counts how often each fault, step, reason for an epoch, activity and chore occurred, and requires each of them in a long series of seeds.
 //! The lists come from the enums, so a new variant that never occurs is noticed.
 
-use crate::chores::Chore;
 use crate::faults::FaultKind;
 use crate::world::World;
+use pgstead_core::chores::ChoreKind;
 use pgstead_types::Step;
 use pgstead_types::record::{Activity, EpochReason};
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ pub fn required() -> Vec<String> {
     faults.chain(steps).chain(changes).collect()
 }
 
-pub fn of_chore(chore: Chore) -> String {
+pub fn of_chore(chore: ChoreKind) -> String {
     format!("chore: {chore:?}")
 }
 /// The counters of an activity's beginnings and ends.
@@ -103,7 +103,7 @@ const SUCCESSES: &[&str] = &[
 /// The counters that must be above zero after a long series of `--combined`.
 pub fn required_of_combined() -> Vec<String> {
     let activities = Activity::ALL.iter().flat_map(|activity| of_activity(*activity));
-    let chores = Chore::ALL.iter().map(|chore| of_chore(*chore));
+    let chores = ChoreKind::ALL.iter().filter(|chore| chore.decider(0).is_some()).map(|chore| of_chore(*chore));
     let steps = Step::ALL.iter().filter(|step| step.is_of_upgrade()).map(|step| of_step(*step));
     let by_hand = ["volumes deleted for a rebuild", "reboots"].map(String::from);
     activities

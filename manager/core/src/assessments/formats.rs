@@ -2,7 +2,7 @@
 
 use crate::observed::{Connection, NodeSeen, Observed};
 use crate::timeouts::Policy;
-use pgstead_types::record::{ACCESS, FORM, NodeRecord, REGIONS, Record, SESSIONS};
+use pgstead_types::record::{ACCESS, Command, FORM, NodeRecord, REGIONS, Record, SESSIONS};
 use pgstead_types::{Finding, FindingCode};
 
 /// Whether the record may begin this version now.
@@ -11,8 +11,13 @@ fn may_begin(form: u32, record: &Record, observed: &Observed) -> bool {
 }
 
 /// The newest version that may begin now.
-pub fn next(record: &Record, observed: &Observed) -> Option<u32> {
+fn next(record: &Record, observed: &Observed) -> Option<u32> {
     (SESSIONS..=FORM).rev().find(|form| may_begin(*form, record, observed))
+}
+
+/// The entry that begins the newest version that may begin now.
+pub fn begin_next(record: &Record, observed: &Observed) -> Option<Command> {
+    Command::begin_format(next(record, observed)?, observed.wall)
 }
 
 /// Refuses a feature that needs this version. `what` names the feature, as the subject of a sentence.

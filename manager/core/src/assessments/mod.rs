@@ -2,6 +2,7 @@
 //! record.
 
 pub mod addresses;
+pub mod archives;
 pub(crate) mod by_hand;
 pub mod candidate_ranking;
 pub(crate) mod checked_wal;

@@ -1,4 +1,4 @@
-//! Answers the API's requests about the autoscaler. `chores/autoscaling.rs` runs its rounds.
+//! Answers the API's requests about the autoscaler. The chore `autoscaling` runs its rounds.
 
 use super::node_backend::NodeBackend;
 use async_trait::async_trait;

@@ -3,6 +3,7 @@
 use super::node_backend::{NodeBackend, earlier_version};
 use crate::network::calls::Call;
 use pgstead_api::backend::{Backend, Rejected};
+use pgstead_core::chores::HAND_OVERS_MAX;
 use pgstead_core::{Hosts, Overrule, check_by_hand, check_switchover};
 use pgstead_types::record::{ActionCheck, ClusterChange, Command, MaintenanceStep, MemberAction, OPERATOR};
 use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, Tick, WallTime};
@@ -12,8 +13,6 @@ use uuid::Uuid;
 
 /// The caller announces its own shutdown. It repeats the call until the answer lets it go.
 pub const SHUT_DOWN: Call<(), Departure> = Call::new("/internal/shutdown", Duration::from_secs(3));
-/// The switchovers of one host that run together. Each writes a checkpoint.
-pub const HAND_OVERS_MAX: usize = 8;
 /// A refusal may only be due to a report that is on its way.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(3);
 const CHECK_AGAIN: Duration = Duration::from_millis(100);

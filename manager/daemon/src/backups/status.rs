@@ -4,7 +4,6 @@ use super::shared_task_state::{ArchiveSummary, Keeper};
 use super::state::Backups;
 use pgstead_api::view::{ArchiveView, BackupView};
 use pgstead_backups::{Backup, Catalog};
-use pgstead_core::Observed;
 use pgstead_types::backups::{ArchiveSeen, BackupsSeen};
 use pgstead_types::record::Record;
 use pgstead_types::{ClusterId, Finding, FindingCode, Tick, WallTime};
@@ -154,19 +153,6 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         restorable,
         last_backup: summary.last_backup,
     }
-}
-
-/// On the controller: returns the current leaders' reports about their archives. The age of each report is added to its WAL age.
-pub fn reported(record: &Record, observed: &Observed, now: Tick) -> Vec<ArchiveSeen> {
-    let all = observed.nodes.values().flat_map(|node| {
-        let silent_ms = now.since(node.reported_at).as_millis() as u64;
-        node.report
-            .backups
-            .archives
-            .iter()
-            .map(move |seen| ArchiveSeen { wal_age_ms: seen.wal_age_ms + silent_ms, ..seen.clone() })
-    });
-    all.filter(|seen| record.clusters.get(&seen.cluster).is_some_and(|cluster| cluster.epoch == seen.epoch)).collect()
 }
 
 pub fn archive_view(record: &Record, cluster: ClusterId, repository: &str, catalog: &Catalog) -> ArchiveView {

@@ -1,11 +1,10 @@
 //! Takes the steps of the rotations of CAs that are due without a request.
 
-use super::runner::{Chore, InPause, Next};
+use super::runner::{Chore, Next};
 use crate::admin_requests::certificates::{own, schedule};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::certificates::CertificateService;
-use pgstead_core::Observed;
 use pgstead_types::Finding;
 use pgstead_types::record::Record;
 use std::time::Duration;
@@ -22,17 +21,13 @@ pub struct CaSchedule {
     has_waited: bool,
 }
 
+pub fn findings(node: &NodeBackend, record: &Record) -> Vec<Finding> {
+    let now = node.peers.clock().now();
+    [schedule::findings(record, &node.ca_dates, node.consensus.node(), now), own::findings(record, now)].concat()
+}
+
 #[async_trait]
 impl Chore for CaSchedule {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn findings(node: &NodeBackend, record: &Record, _: &Observed) -> Vec<Finding> {
-        let now = node.peers.clock().now();
-        [schedule::findings(record, &node.ca_dates, node.consensus.node(), now), own::findings(record, now)].concat()
-    }
-
     async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
         let every = if node.peers.clock().is_moved_by_test() { CHECK_EVERY_IN_TESTS } else { CHECK_EVERY };
         if !std::mem::replace(&mut self.has_waited, true) {

@@ -1,60 +1,32 @@
-//! Raises the stages of clusters that still have a shared certificate, until each host signs its own. Until then it renews the shared
-//! certificate when clients can dial a new host or name, because that certificate must have them all.
+//! Renews a cluster's shared certificate when clients can dial a new host or name, because that certificate must have them all.
+//! It then raises the stages of certificates, as `pgstead_core::chores` decides.
 
-use super::runner::{Chore, InPause, Next, record_shows};
+use super::decided::Decided;
+use super::runner::{Chore, Next, record_shows};
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::controller::certificates::{missing, server_hosts};
 use crate::pki::{self, Pair};
 use async_trait::async_trait;
-use pgstead_api::backend::Rejected;
-use pgstead_core::{Observed, decide_stages, has_stages_left, stage_findings};
+use pgstead_types::WallTime;
 use pgstead_types::record::Chore::TrustStage;
 use pgstead_types::record::{ClusterChange, ClusterRecord, ClusterSecrets, Command, Record};
-use pgstead_types::{Finding, WallTime};
 use std::collections::BTreeSet;
-use std::time::Duration;
 use uuid::Uuid;
 
-/// Each stage waits for reports, which cause no change of the record.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-
-#[derive(Default)]
-pub struct CertificateStages;
+pub struct CertificateStages(pub Decided);
 
 #[async_trait]
 impl Chore for CertificateStages {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn has_work(record: &Record) -> bool {
-        record.has_chore(TrustStage) || has_stages_left(record)
-    }
-
-    fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
-        stage_findings(record, observed, &node.policy)
-    }
-
-    async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
+    async fn step(&mut self, node: &NodeBackend, subject: Uuid) -> Option<Next> {
         let record = node.consensus.record();
         for cluster in record.clusters_with_chore(TrustStage) {
             if !cluster.secrets.trust.stage.has_own_leaves() {
                 renew(node, &record, cluster).await;
             }
         }
-        let changes = decide_stages(&node.consensus.record(), &node.controller.view()?.observed);
-        for change in changes {
-            match node.propose(Command::Trust { at: WallTime::now(), change }).await {
-                Ok(_) => {}
-                Err(Rejected::Refused(refusal)) => {
-                    tracing::info!(%refusal, "a stage of certificates was refused; deciding again");
-                }
-                // The other changes would fail too. `network::reachability` logs a lost quorum.
-                Err(_) => break,
-            }
-        }
+        let next = self.0.step(node, subject).await?;
         // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
-        Some(Next::after(CHECK_EVERY).or_when(record_shows(node, move |next| has_other_names(next, &record))))
+        Some(next.or_when(record_shows(node, move |next| has_other_names(next, &record))))
     }
 }
 

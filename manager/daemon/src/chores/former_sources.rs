@@ -1,7 +1,7 @@
 //! Looks after a server that an import no longer follows: drops the import's slot there, and reports if the server takes writes
 //! beside the promoted cluster.
 
-use super::runner::{Chore, InPause, Next};
+use super::runner::{Chore, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::imports::ImportService;
@@ -27,15 +27,6 @@ pub struct FormerSource;
 
 #[async_trait]
 impl Chore for FormerSource {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn subjects(record: &Record) -> Vec<Uuid> {
-        let former = record.imports.iter().filter(|(_, import)| !record.is_importing(import));
-        former.filter(|(id, _)| !record.promotions.contains_key(id)).map(|(id, _)| id.as_uuid()).collect()
-    }
-
     async fn step(&mut self, node: &NodeBackend, id: Uuid) -> Option<Next> {
         let (record, id) = (node.consensus.record(), ClusterId::from_uuid(id));
         let import = record.imports.get(&id).filter(|import| !record.is_importing(import))?;

@@ -1,6 +1,6 @@
 //! Drives one link. Each step decides, runs one job, and records the result.
 
-use super::runner::{Chore, InPause, Next, record_shows};
+use super::runner::{Chore, Next, record_shows};
 use crate::admin_requests::links::sides::{Route, Worker};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
@@ -20,24 +20,12 @@ const SETUP_AGAIN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct LinkDriver(Option<Worker>);
 
+pub fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
+    record.links.values().flat_map(|link| node.links.status_of(link.id).findings(record, link, observed.now)).collect()
+}
+
 #[async_trait]
 impl Chore for LinkDriver {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn subjects(record: &Record) -> Vec<Uuid> {
-        record.links.keys().map(|id| id.as_uuid()).collect()
-    }
-
-    fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
-        record
-            .links
-            .values()
-            .flat_map(|link| node.links.status_of(link.id).findings(record, link, observed.now))
-            .collect()
-    }
-
     async fn step(&mut self, node: &NodeBackend, id: Uuid) -> Option<Next> {
         let (record, id) = (node.consensus.record(), LinkId::from_uuid(id));
         let link = record.links.get(&id)?;

@@ -1,7 +1,7 @@
 //! Finishes a lock-out, in this order: it records that Raft has dropped the node, announces new CAs, and removes the node
 //! from the record when its members are replaced. It also records which nodes have heard, and lifts the denial of a reused address.
 
-use super::runner::{Chore, InPause, Next};
+use super::runner::{Chore, Next};
 use crate::admin_requests::lock_out;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::network::address_check;
@@ -33,20 +33,12 @@ pub struct LockOuts {
     due_since: Option<Tick>,
 }
 
+pub fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
+    lock_out::findings::findings(record, node.consensus.node(), observed.wall)
+}
+
 #[async_trait]
 impl Chore for LockOuts {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn has_work(record: &Record) -> bool {
-        !record.trust.lock_outs.all.is_empty()
-    }
-
-    fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
-        lock_out::findings::findings(record, node.consensus.node(), observed.wall)
-    }
-
     async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
         self.finish(node).await;
         let is_urgent = node.consensus.record().trust.lock_outs.still_in_raft().next().is_some();

@@ -1,63 +1,44 @@
-//! The controller's chores: its work beside the failover's loop. Each has a file and a line in `ALL`, and `runner` runs them.
+//! The controller's chores: its work beside the failover's loop. `pgstead_core::chores` lists them, and `runner` runs them.
+//! Most have their decisions there too, which `decided` drives. The chores that work on keys or on other servers have a file here.
 
-mod autoscaling;
 mod ca_schedule;
 mod certificate_stages;
-mod drains;
-mod drills;
-mod extra_standbys;
+mod decided;
 mod former_sources;
-mod home_regions;
+mod jobs;
 mod links;
 mod lock_outs;
-mod maintenance;
-mod minor_upgrades;
 mod node_keys;
-mod notices;
-mod pauses;
-mod promotions;
-mod rebalancing;
-mod record_format;
-mod rollbacks;
 mod runner;
 mod table_recoveries;
-mod upgrade_forks;
 
 use crate::admin_requests::node_backend::NodeBackend;
-use pgstead_core::Observed;
+use decided::Decided;
+use pgstead_core::chores::{ChoreKind, Subject, drill_findings, kept_aside_findings};
+use pgstead_core::{Hosts, Observed, drain_findings, minor_findings, sessions_not_kept, stage_findings};
 use pgstead_types::Finding;
 use pgstead_types::record::Record;
-use runner::{Listed, Runner, listed};
+use runner::{Chore, Runner};
 use tokio::sync::watch;
 
-const ALL: &[Listed<NodeBackend>] = &[
-    listed::<_, autoscaling::Autoscaling>(),
-    listed::<_, ca_schedule::CaSchedule>(),
-    listed::<_, certificate_stages::CertificateStages>(),
-    listed::<_, drains::Draining>(),
-    listed::<_, drills::Drills>(),
-    listed::<_, extra_standbys::ExtraStandbys>(),
-    listed::<_, former_sources::FormerSource>(),
-    listed::<_, home_regions::HomeRegions>(),
-    listed::<_, links::LinkDriver>(),
-    listed::<_, lock_outs::LockOuts>(),
-    listed::<_, maintenance::HostsAway>(),
-    listed::<_, minor_upgrades::MinorSteps>(),
-    listed::<_, node_keys::NodeKeys>(),
-    listed::<_, notices::Notices>(),
-    listed::<_, pauses::Pauses>(),
-    listed::<_, promotions::Promoting>(),
-    listed::<_, rebalancing::Rebalancing>(),
-    listed::<_, record_format::RecordFormat>(),
-    listed::<_, rollbacks::Rollbacks>(),
-    listed::<_, table_recoveries::TableRecoveries>(),
-    listed::<_, upgrade_forks::UpgradeFork>(),
-];
+fn new_chore(kind: ChoreKind, subject: Subject) -> Box<dyn Chore> {
+    let decided = || Decided::new(kind, kind.decider(subject).expect("each chore without a file here has a decider"));
+    match kind {
+        ChoreKind::CaSchedule => Box::new(ca_schedule::CaSchedule::default()),
+        ChoreKind::CertificateStages => Box::new(certificate_stages::CertificateStages(decided())),
+        ChoreKind::FormerSources => Box::new(former_sources::FormerSource),
+        ChoreKind::Links => Box::new(links::LinkDriver::default()),
+        ChoreKind::LockOuts => Box::new(lock_outs::LockOuts::default()),
+        ChoreKind::NodeKeys => Box::new(node_keys::NodeKeys::default()),
+        ChoreKind::TableRecoveries => Box::new(table_recoveries::TableRecoveries::default()),
+        _ => Box::new(decided()),
+    }
+}
 
 /// Runs until `stop`. On a node that is not the controller, only a change of the Raft leader wakes it.
 pub async fn run(node: NodeBackend, mut stop: watch::Receiver<bool>) {
     let (mut records, mut leadership) = (node.consensus.watch_record(), node.consensus.watch_leadership());
-    let mut runner = Runner::new(node.clone(), ALL, node.chore_findings.clone());
+    let mut runner = Runner::new(node.clone(), ChoreKind::subjects, new_chore, node.chore_findings.clone());
     loop {
         let raft = leadership.get();
         runner.adjust(raft.am_leader.then_some(raft.term), &records.get()).await;
@@ -69,9 +50,33 @@ pub async fn run(node: NodeBackend, mut stop: watch::Receiver<bool>) {
     }
 }
 
-/// The findings of all chores.
+/// The findings of all chores. Those that need no memory are made for each reader, whether their chore runs or not.
 pub fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
+    let policy = &node.policy;
     let mut findings = Vec::from_iter(node.chore_findings.borrow().values().flatten().cloned());
-    findings.extend(ALL.iter().flat_map(|chore| (chore.findings)(node, record, observed)));
+    findings.extend(ca_schedule::findings(node, record));
+    findings.extend(stage_findings(record, observed, policy));
+    findings.extend(drain_findings(record, observed, policy));
+    findings.extend(drill_findings(record));
+    findings.extend(links::findings(node, record, observed));
+    findings.extend(lock_outs::findings(node, record, observed));
+    if record.maintenance.lock.is_some() {
+        let (voters, witness) = (node.consensus.membership().voters, node.reachability.witness.answering(record));
+        findings.extend(Hosts { record, observed, policy }.findings(&voters, witness));
+    }
+    findings.extend(minor_findings(record));
+    findings.extend(node_keys::findings(record, observed));
+    findings.extend(sessions_not_kept(record, observed, policy));
+    findings.extend(kept_aside_findings(record));
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_listed_chore_can_be_started() {
+        ChoreKind::ALL.iter().for_each(|kind| drop(new_chore(*kind, 0)));
+    }
 }

@@ -1,7 +1,7 @@
 //! Takes an upgraded deployment to node keys: it begins the record's new format, records each node's key, and enforces the list.
 //! It also repeats removals that a quorum recovery has lost, and publishes the median of the nodes' clocks.
 
-use super::runner::{Chore, InPause, Next};
+use super::runner::{Chore, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::controller::clocks::Clocks;
 use crate::network::peers::PeerAddress;
@@ -30,20 +30,16 @@ pub struct NodeKeys {
     logged_reasons: Vec<String>,
 }
 
+pub fn findings(record: &Record, observed: &Observed) -> Vec<Finding> {
+    let mut findings = Clocks::of(record, observed, observed.now).findings(record);
+    if !record.trust.keys_enforced {
+        findings.extend(describe_waits(record, &reported(observed)));
+    }
+    findings
+}
+
 #[async_trait]
 impl Chore for NodeKeys {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn findings(_: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
-        let mut findings = Clocks::of(record, observed, observed.now).findings(record);
-        if !record.trust.keys_enforced {
-            findings.extend(describe_waits(record, &reported(observed)));
-        }
-        findings
-    }
-
     async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
         let (view, record) = (node.controller.view()?, node.consensus.record());
         if let Some(median) = Clocks::of(&record, &view.observed, Tick::now()).median() {

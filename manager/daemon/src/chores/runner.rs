@@ -6,7 +6,7 @@ use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pgstead_core::Observed;
+use pgstead_core::chores::{ChoreKind, LOOK_AGAIN, Subject};
 use pgstead_types::Finding;
 use pgstead_types::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-/// The wait after a step that could not look at the deployment.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// The wait before a chore that has panicked begins anew. A fault that repeats must not fill the log.
 const AFTER_PANIC: Duration = Duration::from_secs(10);
 
@@ -24,50 +22,11 @@ const AFTER_PANIC: Duration = Duration::from_secs(10);
 /// `N` is another type only in the runner's tests.
 #[async_trait]
 pub trait Chore<N = NodeBackend>: Send {
-    fn in_pause() -> InPause
-    where
-        Self: Sized;
-
-    /// The runner asks after every change of the record, so the answer must not read all clusters.
-    fn has_work(_: &Record) -> bool
-    where
-        Self: Sized,
-    {
-        true
-    }
-
-    /// For a chore that runs once for each link, cluster or operation: their ids.
-    fn subjects(record: &Record) -> Vec<Uuid>
-    where
-        Self: Sized,
-    {
-        Vec::from_iter(Self::has_work(record).then_some(Uuid::nil()))
-    }
-
-    /// The findings that need no memory. They are made for each reader, whether the chore runs or not.
-    fn findings(_: &N, _: &Record, _: &Observed) -> Vec<Finding>
-    where
-        Self: Sized,
-    {
-        Vec::new()
-    }
-
     /// The runner may drop a step at any `await`. `None` if the controller's view or the subject is missing: the findings then stay.
     async fn step(&mut self, node: &N, subject: Uuid) -> Option<Next>;
 
     /// Removes what the chore has shared with the API.
     fn forget(&self, _: &N, _subject: Uuid) {}
-}
-
-/// What a chore does while an operator has paused a cluster or the deployment.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum InPause {
-    /// It only carries out requests, records facts, or keeps keys and certificates valid.
-    GoesOn,
-    /// Its decision asks the table of activities before it begins work on a cluster without a request.
-    AsksTable,
-    /// Like `AsksTable`, and the runner stops it while the deployment is paused. It then forgets what it has measured.
-    Stops,
 }
 
 /// The result of a step: the chore's findings, and the time of its next step.
@@ -99,42 +58,31 @@ pub fn record_shows(node: &NodeBackend, holds: impl Fn(&Record) -> bool + Send +
     })
 }
 
-/// A chore in the runner's list.
-pub struct Listed<N> {
-    subjects: fn(&Record) -> Vec<Uuid>,
-    in_pause: fn() -> InPause,
-    pub findings: fn(&N, &Record, &Observed) -> Vec<Finding>,
-    new: fn() -> Box<dyn Chore<N>>,
-}
+type Subjects = fn(ChoreKind, &Record) -> Vec<Subject>;
+type NewChore<N> = fn(ChoreKind, Subject) -> Box<dyn Chore<N>>;
 
-pub const fn listed<N, C: Chore<N> + Default + 'static>() -> Listed<N> {
-    Listed { subjects: C::subjects, in_pause: C::in_pause, findings: C::findings, new: || Box::new(C::default()) }
-}
-
-pub struct Runner<N: 'static> {
+pub struct Runner<N> {
     node: N,
-    list: &'static [Listed<N>],
+    subjects: Subjects,
+    new: NewChore<N>,
     findings: ChoreFindings,
     term: Option<u64>,
-    /// One task for each place in the list and subject.
-    tasks: BTreeMap<(usize, Uuid), JoinSet<()>>,
+    tasks: BTreeMap<(ChoreKind, Subject), JoinSet<()>>,
 }
 
-impl<N: Clone + Send + Sync> Runner<N> {
-    pub fn new(node: N, list: &'static [Listed<N>], findings: ChoreFindings) -> Self {
-        Self { node, list, findings, term: None, tasks: BTreeMap::new() }
+impl<N: Clone + Send + Sync + 'static> Runner<N> {
+    pub fn new(node: N, subjects: Subjects, new: NewChore<N>, findings: ChoreFindings) -> Self {
+        Self { node, subjects, new, findings, term: None, tasks: BTreeMap::new() }
     }
 
     /// Stops and starts chores. `term` is the Raft term in which this node leads.
     pub async fn adjust(&mut self, term: Option<u64>, record: &Record) {
         let mut wanted = BTreeSet::new();
-        let runs =
-            |chore: &Listed<N>| term.is_some() && (record.pause.is_none() || (chore.in_pause)() != InPause::Stops);
-        for (place, chore) in self.list.iter().enumerate().filter(|(_, chore)| runs(chore)) {
-            match std::panic::catch_unwind(AssertUnwindSafe(|| (chore.subjects)(record))) {
-                Ok(subjects) => wanted.extend(subjects.into_iter().map(|subject| (place, subject))),
+        for &kind in ChoreKind::ALL.iter().filter(|_| term.is_some()) {
+            match std::panic::catch_unwind(AssertUnwindSafe(|| (self.subjects)(kind, record))) {
+                Ok(subjects) => wanted.extend(subjects.into_iter().map(|subject| (kind, subject))),
                 // The chore keeps the subjects that it has, and is asked again at the next change of the record.
-                Err(_) => wanted.extend(self.tasks.keys().copied().filter(|key| key.0 == place)),
+                Err(_) => wanted.extend(self.tasks.keys().copied().filter(|key| key.0 == kind)),
             }
         }
         let is_same_term = std::mem::replace(&mut self.term, term) == term;
@@ -146,8 +94,9 @@ impl<N: Clone + Send + Sync> Runner<N> {
         }
         for key in wanted {
             self.tasks.entry(key).or_insert_with(|| {
-                let (new, findings) = (self.list[key.0].new, self.findings.clone());
-                JoinSet::from_iter([Running { chore: new(), node: self.node.clone(), key, findings }.run(new).boxed()])
+                let (new, findings) = (self.new, self.findings.clone());
+                let running = Running { chore: new(key.0, key.1), node: self.node.clone(), key, findings };
+                JoinSet::from_iter([running.run(new).boxed()])
             });
         }
     }
@@ -156,20 +105,21 @@ impl<N: Clone + Send + Sync> Runner<N> {
 struct Running<N> {
     chore: Box<dyn Chore<N>>,
     node: N,
-    key: (usize, Uuid),
+    key: (ChoreKind, Subject),
     findings: ChoreFindings,
 }
 
 impl<N> Running<N> {
     /// Removes all that the chore has reported.
     fn withdraw(&self) {
-        self.chore.forget(&self.node, self.key.1);
+        self.chore.forget(&self.node, Uuid::from_u128(self.key.1));
         self.findings.send_modify(|all| drop(all.remove(&self.key)));
     }
 
-    async fn run(mut self, new: fn() -> Box<dyn Chore<N>>) {
+    async fn run(mut self, new: NewChore<N>) {
         loop {
-            let step = AssertUnwindSafe(self.chore.step(&self.node, self.key.1)).catch_unwind().await.ok();
+            let step =
+                AssertUnwindSafe(self.chore.step(&self.node, Uuid::from_u128(self.key.1))).catch_unwind().await.ok();
             match step {
                 Some(Some(Next { findings, wait, sooner })) => {
                     self.findings.send_modify(|all| drop(all.insert(self.key, findings)));
@@ -178,7 +128,7 @@ impl<N> Running<N> {
                 Some(None) => tokio::time::sleep(LOOK_AGAIN).await,
                 None => {
                     self.withdraw();
-                    self.chore = new();
+                    self.chore = new(self.key.0, self.key.1);
                     tokio::time::sleep(AFTER_PANIC).await;
                 }
             }

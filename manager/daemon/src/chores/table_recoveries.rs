@@ -1,10 +1,9 @@
 //! Drops the login of each table recovery that has ended, together with any half-loaded database.
 
-use super::runner::{Chore, InPause, Next};
+use super::runner::{Chore, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_types::ClusterId;
-use pgstead_types::record::{self, Record};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -19,14 +18,6 @@ pub struct TableRecoveries {
 
 #[async_trait]
 impl Chore for TableRecoveries {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-
-    fn subjects(record: &Record) -> Vec<Uuid> {
-        record.clusters_with_chore(record::Chore::RecoveryLogin).map(|cluster| cluster.id.as_uuid()).collect()
-    }
-
     async fn step(&mut self, node: &NodeBackend, subject: Uuid) -> Option<Next> {
         if let Err(why) = node.drop_recovery_login(ClusterId::from_uuid(subject)).await {
             tracing::info!(cluster = %subject, %why, "the login of a table recovery is not dropped yet");

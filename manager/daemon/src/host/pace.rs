@@ -10,8 +10,7 @@ pub async fn next_beat(period: Duration) {
 
 /// The time until the next multiple of `period`.
 pub fn calc_next_beat(period: Duration) -> Duration {
-    let passed_ns = u128::from(Tick::now().as_nanos()) % period.as_nanos().max(1);
-    period.saturating_sub(Duration::from_nanos(passed_ns as u64))
+    pgstead_core::chores::calc_next_beat(Tick::now(), period)
 }
 
 /// The time until the multiple of `period` that is nearest to one `period` from now, for a measurement that needs time for a rate.

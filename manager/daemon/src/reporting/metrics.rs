@@ -119,7 +119,7 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
     family("pgstead_pool_full", "Whether the pool is too full or too unhealthy for new volumes.", full);
     let findings = clusters().map(|c| (label(c), view.findings.get(&c.id).map_or(0, Vec::len) as f64)).collect();
     family("pgstead_cluster_findings", "Findings about the cluster.", findings);
-    let archives = crate::backups::status::reported(record, &view.observed, now);
+    let archives = pgstead_core::reported_archives(record, &view.observed, now);
     for (name, help, value) in BACKUPS {
         let line = |seen: &ArchiveSeen| {
             let labels = format!("{},repository=\"{}\"", label(record.clusters.get(&seen.cluster)?), seen.repository);

@@ -1,16 +1,15 @@
 //! Makes the commands for requests that chores and the operator share, with the real placement and the daemon's checks.
 
 use crate::world::{CLUSTER, World, machine_of, member_record};
+use pgstead_core::chores::ForkPurpose;
 use pgstead_core::{
     Facts, Observed, Overrule, PlacementRequest, check_switchover, obstacle_to_leaving, place, successors,
 };
-use pgstead_types::record::minor_version::MinorUpgrade;
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, ClusterRecord, Command, Duty, ExtraStep, Forked, MemberRecord, NewCluster, Record,
     TakesPlace,
 };
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::upgrades::Upgrade;
 use pgstead_types::{ClusterId, MemberId, NodeId, SnapshotId, VolumeId, WallTime};
 
 /// A change that applies only to this revision of the cluster.
@@ -81,12 +80,20 @@ impl Requests<'_> {
         Ok(change_of(cluster, self.observed.wall, change))
     }
 
-    pub fn add_extra(&mut self, cluster: &ClusterRecord, early_for: Option<MemberId>) -> Result<Command, String> {
+    pub fn add_extra(
+        &mut self,
+        cluster: &ClusterRecord,
+        early_for: Option<MemberId>,
+        to: Option<NodeId>,
+    ) -> Result<Command, String> {
         let request = match early_for {
             Some(member) => PlacementRequest::EarlyCopy { cluster, member },
             None => PlacementRequest::Extra { cluster },
         };
-        let node = self.place(&cluster.spec, request)?[0];
+        let node = match to {
+            Some(to) => to,
+            None => self.place(&cluster.spec, request)?[0],
+        };
         let step = ExtraStep::Add { added: self.new_member(cluster.id, &cluster.spec.name, node), early_for };
         Ok(change_of(cluster, self.observed.wall, ClusterChange::Extra { step }))
     }
@@ -157,28 +164,27 @@ impl Requests<'_> {
         Ok((cluster, forked))
     }
 
-    pub fn fork_for_minor(
+    pub fn fork_for(
         &mut self,
         of: &ClusterRecord,
-        upgrade: &MinorUpgrade,
         member: MemberId,
+        name: String,
+        purpose: ForkPurpose,
     ) -> Result<Command, String> {
-        let (mut cluster, forked) = self.fork(of, Some(member), single(&of.spec, upgrade.fork_name.clone()))?;
-        cluster.id = upgrade.fork;
-        let command = Command::ForkCluster { at: self.observed.wall, cluster, forked };
-        // A refused fork ends the upgrade.
-        self.record.clone().apply(&command).map_err(|refusal| refusal.to_string())?;
-        Ok(command)
-    }
-
-    pub fn fork_for_upgrade(&mut self, upgrade: &Upgrade) -> Result<Command, String> {
-        let old = self.record.clusters.get(&upgrade.of).ok_or("the cluster is gone")?;
-        let spec = match upgrade.is_rehearsing() {
-            true => single(&old.spec, self.free_name(old, "rehearsal")?),
-            false => ClusterSpec { name: self.free_name(old, "upgrade")?, ..old.spec.clone() },
+        let spec = match purpose {
+            ForkPurpose::MajorUpgrade { members, .. } => ClusterSpec { name, members, ..of.spec.clone() },
+            ForkPurpose::MinorRehearsal { .. } | ForkPurpose::MajorRehearsal { .. } => single(&of.spec, name),
         };
-        let (cluster, forked) = self.fork(old, old.leadership.leader().filter(|_| old.is_confirmed()), spec)?;
-        Ok(Command::ForkForUpgrade { at: self.observed.wall, operation: upgrade.operation, cluster, forked })
+        let (at, (mut cluster, forked)) = (self.observed.wall, self.fork(of, Some(member), spec)?);
+        Ok(match purpose {
+            ForkPurpose::MinorRehearsal { id } => {
+                cluster.id = id;
+                Command::ForkCluster { at, cluster, forked }
+            }
+            ForkPurpose::MajorRehearsal { operation } | ForkPurpose::MajorUpgrade { operation, .. } => {
+                Command::ForkForUpgrade { at, operation, cluster, forked }
+            }
+        })
     }
 
     pub fn begin_rollback(&mut self, of: &ClusterRecord) -> Result<Command, String> {

@@ -1,11 +1,12 @@
 //! Invariant: pgstead begins nothing of its own accord in a paused cluster. Its leader stays unless an operator changes it, and no chore
 //! replaces, adds or moves a member unasked. A member on a host in maintenance is not replaced either.
 
-use crate::chores::Chore;
 use crate::world::World;
-use pgstead_core::DrainStep;
+use pgstead_core::chores::{ChoreKind, Job};
 use pgstead_types::autoscale::ScalingStep;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, Leadership, NodeService, Record};
+use pgstead_types::record::{
+    ClusterChange, ClusterRecord, Command, EpochReason, Leadership, MemberRecord, NodeService, Record,
+};
 
 /// Compares the cluster with `before`, its state in the last record that was checked.
 pub fn check(world: &mut World, before: &ClusterRecord) -> Result<(), String> {
@@ -42,33 +43,47 @@ pub fn check(world: &mut World, before: &ClusterRecord) -> Result<(), String> {
 }
 
 /// Judges a chore's proposal by the record from which it was made.
-pub fn check_chore(record: &Record, chore: Chore, drain: Option<&DrainStep>, command: &Command) -> Result<(), String> {
+pub fn check_chore(record: &Record, chore: ChoreKind, job: &Job, command: &Command) -> Result<(), String> {
     let Command::ChangeCluster { cluster, change, .. } = command else { return Ok(()) };
     let Some(cluster) = record.clusters.get(cluster) else { return Ok(()) };
-    let drain = drain.filter(|_| chore == Chore::Drains);
+    let leaving = match *job {
+        Job::Move { member, .. } | Job::AddExtra { early_for: Some(member), .. } => cluster.members.get(&member),
+        Job::HandOver { .. } => cluster.leader(),
+        _ => None,
+    };
+    let drain = leaving.filter(|_| chore == ChoreKind::Drains);
     let is_drained =
-        |step: &DrainStep| record.nodes[&step.node].service == NodeService::Draining || record.is_locked_out(step.node);
-    if let Some(step) = drain.filter(|step| record.maintenance.lock_of(step.node).is_some() && !is_drained(step)) {
-        return Err(format!("{} is replaced while its host is in maintenance", step.member));
+        |it: &MemberRecord| record.nodes[&it.node].service == NodeService::Draining || record.is_locked_out(it.node);
+    if let Some(member) = drain.filter(|it| record.maintenance.lock_of(it.node).is_some() && !is_drained(it)) {
+        return Err(format!("{} is replaced while its host is in maintenance", member.id));
     }
     let is_asked = match chore {
         // The other steps finish a change of size that has begun.
-        Chore::Autoscaling => !matches!(change, ClusterChange::Autoscale { step: ScalingStep::Resize { .. } }),
-        Chore::Rebalancing => false,
-        Chore::Drains => drain.is_some_and(is_drained),
-        Chore::Regions => cluster.updating.is_some() || cluster.leader().is_some_and(|it| cluster.never_leads(it.id)),
+        ChoreKind::Autoscaling => !matches!(change, ClusterChange::Autoscale { step: ScalingStep::Resize { .. } }),
+        // The note only gives the reason for a step that has begun.
+        ChoreKind::Rebalancing => matches!(change, ClusterChange::NoteRebalanced { .. }),
+        ChoreKind::Drains => drain.is_some_and(is_drained),
+        ChoreKind::HomeRegions => {
+            cluster.updating.is_some() || cluster.leader().is_some_and(|it| cluster.never_leads(it.id))
+        }
         // An extra standby is missing only after an operator's change. A pause holds the removal of a lost one.
-        Chore::Extras
-        | Chore::Formats
-        | Chore::Certificates
-        | Chore::Rollbacks
-        | Chore::MinorUpgrades
-        | Chore::UpgradeForks
-        | Chore::Promotions
-        | Chore::Drills
-        | Chore::Notices
-        | Chore::Pauses
-        | Chore::Maintenance => true,
+        ChoreKind::ExtraStandbys
+        | ChoreKind::RecordFormat
+        | ChoreKind::CertificateStages
+        | ChoreKind::Rollbacks
+        | ChoreKind::MinorUpgrades
+        | ChoreKind::UpgradeForks
+        | ChoreKind::Promotions
+        | ChoreKind::Drills
+        | ChoreKind::Notices
+        | ChoreKind::Pauses
+        | ChoreKind::Maintenance
+        | ChoreKind::CaSchedule
+        | ChoreKind::FormerSources
+        | ChoreKind::Links
+        | ChoreKind::LockOuts
+        | ChoreKind::NodeKeys
+        | ChoreKind::TableRecoveries => true,
     };
     match record.pause_of(cluster) {
         Some(_) if !is_asked => Err(format!("the chore {chore:?} changes {} during a pause", cluster.spec.name)),

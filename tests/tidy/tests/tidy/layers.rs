@@ -11,7 +11,7 @@ const CORE: &[&[&str]] = &[
     &["assessments"],
     &["situations", "placement"],
     &["rebalance", "decide"],
-    &["agenda"],
+    &["agenda", "chores"],
 ];
 
 const DAEMON: &[&[&str]] = &[

@@ -1,7 +1,6 @@
 //! Sends a cluster's last WAL before it is deleted, and finds the repositories that may not restore all its commits.
 
 use crate::admin_requests::node_backend::NodeBackend;
-use crate::backups::status::reported;
 use pgstead_types::backups::{ArchiveSeen, BackupNote, Moment};
 use pgstead_types::{ClusterId, Tick, WallTime};
 use std::time::Duration;
@@ -22,7 +21,11 @@ pub async fn send(backend: &NodeBackend, cluster: ClusterId) -> Vec<BackupNote> 
     };
     let flushes = names.iter().map(|name| backend.backups.nodes.flush(cluster, name, SEND_TIME_MAX));
     let flushed = futures::future::join_all(flushes).await;
-    let all = backend.controller.view().map(|view| reported(&record, &view.observed, Tick::now())).unwrap_or_default();
+    let all = backend
+        .controller
+        .view()
+        .map(|view| pgstead_core::reported_archives(&record, &view.observed, Tick::now()))
+        .unwrap_or_default();
     let note = |(name, is_flushed): (&String, bool)| {
         let seen = all.iter().find(|seen| (seen.cluster, &seen.repository) == (cluster, name));
         let is_complete = is_flushed && seen.is_some_and(|seen| reaches_last_round(seen, WallTime::now().into()));

@@ -5,8 +5,9 @@ pub mod forks;
 pub mod links;
 pub mod replacements;
 
+use pgstead_core::chores::{ChoreKind, Subject};
 use pgstead_types::Finding;
 use std::collections::BTreeMap;
 
-/// The findings of each running chore's last step, by its place in the list of chores and its subject.
-pub type ChoreFindings = tokio::sync::watch::Sender<BTreeMap<(usize, uuid::Uuid), Vec<Finding>>>;
+/// The findings of each running chore's last step, by the chore and its subject.
+pub type ChoreFindings = tokio::sync::watch::Sender<BTreeMap<(ChoreKind, Subject), Vec<Finding>>>;

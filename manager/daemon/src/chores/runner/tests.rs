@@ -27,9 +27,6 @@ struct Waiting(JoinSet<()>);
 
 #[async_trait]
 impl Chore<Alive> for Waiting {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
     async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
         let child = part(alive, "child");
         self.0.spawn(async move {
@@ -44,44 +41,45 @@ impl Chore<Alive> for Waiting {
     }
 }
 
-/// Runs for the first cluster, and never ends its step.
-#[derive(Default)]
-struct Hanging;
+/// Never ends its step, which has this name.
+struct Hanging(&'static str);
 
 #[async_trait]
 impl Chore<Alive> for Hanging {
-    fn in_pause() -> InPause {
-        InPause::Stops
-    }
-    fn subjects(record: &Record) -> Vec<Uuid> {
-        record.clusters.keys().take(1).map(|id| id.as_uuid()).collect()
-    }
     async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
-        let _step = part(alive, "step");
+        let _step = part(alive, self.0);
         futures::future::pending().await
     }
 }
 
-/// Has work for every record, but panics at one without clusters.
-#[derive(Default)]
-struct Faulty;
+/// Two real rules: notices always have work, and rebalancing only for a cluster that allows it, outside a pause.
+fn subjects(kind: ChoreKind, record: &Record) -> Vec<Subject> {
+    if matches!(kind, ChoreKind::Notices | ChoreKind::Rebalancing) { kind.subjects(record) } else { Vec::new() }
+}
 
-#[async_trait]
-impl Chore<Alive> for Faulty {
-    fn in_pause() -> InPause {
-        InPause::GoesOn
-    }
-    fn has_work(record: &Record) -> bool {
-        assert!(record.clusters.keys().next().is_some(), "this chore's fault");
-        true
-    }
-    async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
-        let _step = part(alive, "faulty");
-        futures::future::pending().await
+/// The first chore has work for every record, but panics at one without clusters.
+fn faulty_subjects(kind: ChoreKind, record: &Record) -> Vec<Subject> {
+    assert!(kind != ChoreKind::Drains || record.clusters.keys().next().is_some(), "this chore's fault");
+    Vec::from_iter(matches!(kind, ChoreKind::Drains | ChoreKind::Notices).then_some(0))
+}
+
+fn new_chore(kind: ChoreKind, _: Subject) -> Box<dyn Chore<Alive>> {
+    match kind {
+        ChoreKind::Notices => Box::new(Waiting::default()),
+        ChoreKind::Rebalancing => Box::new(Hanging("step")),
+        _ => Box::new(Hanging("faulty")),
     }
 }
 
-const LIST: &[Listed<Alive>] = &[listed::<_, Waiting>(), listed::<_, Hanging>()];
+fn runner(subjects: Subjects) -> Runner<Alive> {
+    Runner::new(Alive::default(), subjects, new_chore, Default::default())
+}
+
+fn rebalanced() -> Record {
+    let mut cluster = pgstead_api::fake::record().clusters.into_values().next().unwrap();
+    cluster.spec.rebalance = Some(true);
+    Record { clusters: [(cluster.id, cluster)].into(), ..Record::default() }
+}
 
 async fn see(runner: &Runner<Alive>, parts: &[&str], findings: usize) {
     let (mut alive, mut found) = (runner.node.subscribe(), runner.findings.subscribe());
@@ -95,7 +93,7 @@ async fn see(runner: &Runner<Alive>, parts: &[&str], findings: usize) {
 
 #[tokio::test]
 async fn every_chore_and_its_children_stop_when_the_term_ends() {
-    let (mut runner, record) = (Runner::new(Alive::default(), LIST, Default::default()), pgstead_api::fake::record());
+    let (mut runner, record) = (runner(subjects), rebalanced());
     runner.adjust(None, &record).await;
     assert!(runner.tasks.is_empty(), "a node that does not lead has no task, and so no timer");
     runner.adjust(Some(1), &record).await;
@@ -112,7 +110,7 @@ async fn every_chore_and_its_children_stop_when_the_term_ends() {
 
 #[tokio::test]
 async fn a_chore_runs_only_while_the_record_has_work_for_it_and_no_pause_stops_it() {
-    let (mut runner, record) = (Runner::new(Alive::default(), LIST, Default::default()), pgstead_api::fake::record());
+    let (mut runner, record) = (runner(subjects), rebalanced());
     let paused = Record { pause: Some(Pause::begun(None, WallTime(0), None, None)), ..record.clone() };
     for without in [Record::default(), paused, Record::default()] {
         runner.adjust(Some(1), &without).await;
@@ -124,8 +122,7 @@ async fn a_chore_runs_only_while_the_record_has_work_for_it_and_no_pause_stops_i
 
 #[tokio::test]
 async fn a_panic_in_the_search_for_work_stops_no_chore() {
-    const WITH_FAULT: &[Listed<Alive>] = &[listed::<_, Faulty>(), listed::<_, Waiting>()];
-    let mut runner = Runner::new(Alive::default(), WITH_FAULT, Default::default());
+    let mut runner = runner(faulty_subjects);
     runner.adjust(Some(1), &Record::default()).await;
     see(&runner, &["child", "shared"], 1).await;
     for record in [pgstead_api::fake::record(), Record::default()] {
