@@ -19,7 +19,10 @@ use pgstead_core::{Hosts, Observed, drain_findings, minor_findings, sessions_not
 use pgstead_types::Finding;
 use pgstead_types::record::Record;
 use runner::{Chore, Runner};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// A test's order to run a chore now. The answer comes at the end of that run, unless this node is not the controller until then.
+pub type ChoreOrder = (ChoreKind, oneshot::Sender<()>);
 
 fn new_chore(kind: ChoreKind, subject: Subject) -> Box<dyn Chore> {
     let decided = || Decided::new(kind, kind.decider(subject).expect("each chore without a file here has a decider"));
@@ -36,13 +39,25 @@ fn new_chore(kind: ChoreKind, subject: Subject) -> Box<dyn Chore> {
 }
 
 /// Runs until `stop`. On a node that is not the controller, only a change of the Raft leader wakes it.
-pub async fn run(node: NodeBackend, mut stop: watch::Receiver<bool>) {
+pub async fn run(node: NodeBackend, mut orders: mpsc::Receiver<ChoreOrder>, mut stop: watch::Receiver<bool>) {
     let (mut records, mut leadership) = (node.consensus.watch_record(), node.consensus.watch_leadership());
     let mut runner = Runner::new(node.clone(), ChoreKind::subjects, new_chore, node.chore_findings.clone());
+    let mut order: Option<ChoreOrder> = None;
     loop {
         let raft = leadership.get();
         runner.adjust(raft.am_leader.then_some(raft.term), &records.get()).await;
+        if let Some((kind, ended)) = order.take().filter(|_| raft.am_leader) {
+            let (run, consensus, term) = (runner.run_now(kind), node.consensus.clone(), raft.term);
+            crate::tasks::spawn(async move {
+                run.await;
+                let raft = consensus.leadership();
+                if raft.am_leader && raft.term == term {
+                    let _ = ended.send(());
+                }
+            });
+        }
         tokio::select! {
+            Some(next) = orders.recv() => order = Some(next),
             () = crate::stop_signal::stopped(&mut stop) => return,
             changed = leadership.changed() => if changed.is_err() { return },
             changed = records.changed(), if raft.am_leader => if changed.is_err() { return },

@@ -12,6 +12,7 @@ use pgstead_types::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
@@ -67,7 +68,14 @@ pub struct Runner<N> {
     new: NewChore<N>,
     findings: ChoreFindings,
     term: Option<u64>,
-    tasks: BTreeMap<(ChoreKind, Subject), JoinSet<()>>,
+    tasks: BTreeMap<(ChoreKind, Subject), Task>,
+}
+
+struct Task {
+    running: JoinSet<()>,
+    /// The number of steps that tests have ordered, and how many of these orders the last finished step has served.
+    ordered: watch::Sender<u64>,
+    served: watch::Receiver<u64>,
 }
 
 impl<N: Clone + Send + Sync + 'static> Runner<N> {
@@ -87,18 +95,29 @@ impl<N: Clone + Send + Sync + 'static> Runner<N> {
         }
         let is_same_term = std::mem::replace(&mut self.term, term) == term;
         let mut ended = Vec::from_iter(self.tasks.extract_if(.., |key, _| !is_same_term || !wanted.contains(key)));
-        ended.iter_mut().for_each(|(_, task)| task.abort_all());
+        ended.iter_mut().for_each(|(_, task)| task.running.abort_all());
         // A stopped task removes its findings. It must have ended before a new one reports under the same key.
         for (_, task) in &mut ended {
-            task.shutdown().await;
+            task.running.shutdown().await;
         }
         for key in wanted {
             self.tasks.entry(key).or_insert_with(|| {
                 let (new, findings) = (self.new, self.findings.clone());
                 let running = Running { chore: new(key.0, key.1), node: self.node.clone(), key, findings };
-                JoinSet::from_iter([running.run(new).boxed()])
+                let ((ordered, orders), (serves, served)) = (watch::channel(0), watch::channel(0));
+                Task { running: JoinSet::from_iter([running.run(new, orders, serves).boxed()]), ordered, served }
             });
         }
+    }
+
+    /// For a test: begins a step for each subject of the chore. The future ends when each has ended that step, or was stopped.
+    pub fn run_now(&self, kind: ChoreKind) -> BoxFuture<'static, ()> {
+        let steps = self.tasks.iter().filter(|(key, _)| key.0 == kind).map(|(_, task)| {
+            task.ordered.send_modify(|count| *count += 1);
+            let (order, mut served) = (*task.ordered.borrow(), task.served.clone());
+            async move { served.wait_for(|count| *count >= order).await.is_ok() }
+        });
+        futures::future::join_all(steps).map(drop).boxed()
     }
 }
 
@@ -116,14 +135,19 @@ impl<N> Running<N> {
         self.findings.send_modify(|all| drop(all.remove(&self.key)));
     }
 
-    async fn run(mut self, new: NewChore<N>) {
+    async fn run(mut self, new: NewChore<N>, mut orders: watch::Receiver<u64>, serves: watch::Sender<u64>) {
         loop {
+            let ordered = *orders.borrow_and_update();
             let step =
                 AssertUnwindSafe(self.chore.step(&self.node, Uuid::from_u128(self.key.1))).catch_unwind().await.ok();
             match step {
                 Some(Some(Next { findings, wait, sooner })) => {
                     self.findings.send_modify(|all| drop(all.insert(self.key, findings)));
-                    let _ = tokio::time::timeout(wait, sooner).await;
+                    serves.send_replace(ordered);
+                    tokio::select! {
+                        _ = tokio::time::timeout(wait, sooner) => {}
+                        Ok(()) = orders.changed() => {}
+                    }
                 }
                 Some(None) => tokio::time::sleep(LOOK_AGAIN).await,
                 None => {

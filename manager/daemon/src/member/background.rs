@@ -7,6 +7,7 @@ use super::periodic::Turn;
 use super::upkeep::own_archive::ArchiveWatch;
 use super::upkeep::{followers::FollowerWatch, replication_slots::SlotWatch, roles_and_databases::ObjectsWatch};
 use crate::member_state::durable_notes::Notes;
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_types::report::limits::LimitsSeen;
 use pgstead_types::{Bytes, Finding, Step, objects::ObjectsSeen, settings::SettingsSeen, slots::SlotsSeen};
 
@@ -21,6 +22,24 @@ pub struct Background {
     replay: ReplayWatch,
     limits: LimitWatch,
     huge_pages: HugePageWatch,
+}
+
+type RunNow = fn(&mut Background, RunEnded);
+
+/// The work that a test can order, by the name of its file.
+const ORDERS: &[(&str, RunNow)] = &[
+    ("ages", |all, ended| all.limits.read_ages_now(ended)),
+    ("collations", |all, ended| all.collations.run_now(ended)),
+    ("followers", |all, ended| all.followers.run_now(ended)),
+    ("huge_pages", |all, ended| all.huge_pages.run_now(ended)),
+    ("own_archive", |all, ended| all.archive.run_now(ended)),
+    ("replication_slots", |all, ended| all.slots.run_now(ended)),
+    ("roles_and_databases", |all, ended| all.objects.run_now(ended)),
+    ("settings", |all, ended| all.settings.run_now(ended)),
+];
+
+pub fn upkeep_names() -> impl Iterator<Item = &'static str> {
+    ORDERS.iter().map(|(name, _)| *name)
 }
 
 /// The latest results.
@@ -41,6 +60,11 @@ impl Background {
 
     pub fn look(&mut self, turn: &Turn, notes: &mut Notes, free: Option<Bytes>) -> Found {
         let Turn { cluster, seen, .. } = *turn;
+        for (name, ended) in turn.context.ordered_upkeep.iter().flat_map(|orders| orders.take(seen.member)) {
+            if let Some((_, run_now)) = ORDERS.iter().find(|(known, _)| *known == name) {
+                run_now(self, ended);
+            }
+        }
         let (slots, needs_restart) = (self.slots.look(turn, free, notes), self.replay.needs_restart(turn));
         self.collations.look(turn);
         let mut findings = self.followers.look(turn);

@@ -6,6 +6,7 @@ use crate::host::files::Layout;
 use crate::io_limits::Groups;
 use crate::lease::{Leases, RefusalQueues};
 use crate::member_state::instances::Instances;
+use crate::member_state::ordered_upkeep::OrderedUpkeep;
 use crate::member_state::tried_sources::TriedSources;
 use crate::network::peers::Peers;
 use crate::pki::node_key::NodeSigner;
@@ -47,4 +48,6 @@ pub struct NodeContext {
     pub backups: Backups,
     pub history: crate::history::History,
     pub tried_sources: TriedSources,
+    /// `None` unless the daemon takes the orders of tests.
+    pub ordered_upkeep: Option<OrderedUpkeep>,
 }

@@ -19,6 +19,7 @@ mod surroundings;
 mod task;
 mod upkeep;
 
+pub use background::upkeep_names;
 pub use context::NodeContext;
 pub use killpoint::pass_link_state;
 pub use steps::{copy_rate, fetch_delta, fetch_wal, near_copy, timeline_start};

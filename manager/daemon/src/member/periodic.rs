@@ -1,6 +1,7 @@
 //! The one way in which a member's checks and upkeep run: in a task of their own, one run at a time, without the loop waiting for them.
 
 use super::context::NodeContext;
+use crate::member_state::ordered_upkeep::RunEnded;
 use crate::tasks;
 use pgstead_replication::AnyInstance;
 use pgstead_types::Tick;
@@ -31,11 +32,14 @@ pub struct Turn<'a> {
 pub struct Periodic<T> {
     run: Option<oneshot::Receiver<T>>,
     begun: Option<Tick>,
+    /// The tests that wait for the next run, and those that wait for the current one.
+    ordered: Vec<RunEnded>,
+    awaited: Vec<RunEnded>,
 }
 
 impl<T> Default for Periodic<T> {
     fn default() -> Self {
-        Self { run: None, begun: None }
+        Self { run: None, begun: None, ordered: Vec::new(), awaited: Vec::new() }
     }
 }
 
@@ -44,18 +48,23 @@ impl<T: Send + 'static> Periodic<T> {
     pub fn take(&mut self) -> Option<T> {
         let result = self.run.as_mut()?.try_recv();
         self.run.take_if(|_| !matches!(result, Err(TryRecvError::Empty)));
+        if self.run.is_none() {
+            self.awaited.drain(..).filter(|_| result.is_ok()).for_each(|ended| _ = ended.send(()));
+        }
         result.ok()
     }
 
-    /// Whether the last run has been taken, and began at least `every` ago.
+    /// Whether the last run has been taken, and began at least `every` ago. The order of a test ends the interval.
     pub fn is_due(&self, every: Duration) -> bool {
-        self.run.is_none() && self.begun.is_none_or(|begun| Tick::now().since(begun) >= every)
+        let has_waited = || self.begun.is_none_or(|begun| Tick::now().since(begun) >= every);
+        self.run.is_none() && (has_waited() || !self.ordered.is_empty())
     }
 
     /// Pass `wake` only if a caller waits for the result, because each turn costs a probe.
     pub fn start(&mut self, wake: Option<&Arc<Notify>>, work: impl Future<Output = T> + Send + 'static) {
         let ((mut sender, receiver), wake, work) = (oneshot::channel(), wake.cloned(), Box::pin(work));
         (self.run, self.begun) = (Some(receiver), Some(Tick::now()));
+        self.awaited = std::mem::take(&mut self.ordered);
         tasks::spawn(async move {
             let result = tokio::select! { biased; () = sender.closed() => return, result = work => result };
             if let (Ok(()), Some(wake)) = (sender.send(result), wake) {
@@ -72,6 +81,11 @@ impl<T: Send + 'static> Periodic<T> {
     /// Makes the next run due at once.
     pub fn hurry(&mut self) {
         self.begun = None;
+    }
+
+    /// For a test: makes the next run due at once, and answers when the loop has taken its result.
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.ordered.push(ended);
     }
 
     /// Counts the interval from now.
@@ -97,5 +111,19 @@ mod tests {
         assert!(job.take().is_none() && !job.is_due(Duration::ZERO));
         drop(job);
         held.closed().await;
+    }
+
+    #[tokio::test]
+    async fn an_order_ends_only_with_a_run_that_began_after_it() {
+        let (mut job, wake, (order, mut ended)) = (Periodic::default(), Arc::default(), oneshot::channel());
+        job.start(Some(&wake), async { 1 });
+        job.run_now(order);
+        wake.notified().await;
+        assert_eq!((job.take(), ended.try_recv()), (Some(1), Err(TryRecvError::Empty)));
+        assert!(job.is_due(Duration::MAX));
+        job.start(Some(&wake), async { 2 });
+        wake.notified().await;
+        assert_eq!((job.take(), ended.try_recv()), (Some(2), Ok(())));
+        assert!(!job.is_due(Duration::MAX));
     }
 }

@@ -3,6 +3,7 @@
 pub mod durable_notes;
 pub mod instances;
 pub mod latest_reports;
+pub mod ordered_upkeep;
 pub mod served_copies;
 pub mod shared_answers;
 pub mod tried_sources;

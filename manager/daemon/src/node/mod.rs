@@ -4,6 +4,7 @@ mod open_pools;
 mod open_raft_store;
 mod prepare_host;
 mod start_services;
+mod test_orders;
 mod waits;
 
 pub use prepare_host::{bind_port, lock};

@@ -1,6 +1,7 @@
 //! Connects the daemon's services with each other, and starts their tasks. `node::run` decides the order.
 
 use super::prepare_host::LocalHost;
+use super::test_orders::{self, TestOrders};
 use super::waits;
 use crate::admin_requests::in_progress::forks::Forks;
 use crate::admin_requests::node_backend::NodeBackend;
@@ -24,6 +25,7 @@ use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::member_state::ordered_upkeep::OrderedUpkeep;
 use crate::mesh::{self, Mesh};
 use crate::network::api_certificate::ApiCertificate;
 use crate::network::lines::LineWatch;
@@ -141,6 +143,7 @@ pub struct Services<'a> {
     pub leases: Leases,
     refusal_requests: RefusalQueues,
     reports: Reports,
+    ordered_upkeep: Option<OrderedUpkeep>,
     software: Software,
     images: Images,
     api_certificate: ApiCertificate,
@@ -182,6 +185,7 @@ impl<'a> Services<'a> {
             leases: Leases::new(),
             refusal_requests: RefusalQueues::default(),
             reports: Reports::default(),
+            ordered_upkeep: test_orders::socket().map(|_| OrderedUpkeep::default()),
             software: Software::default(),
             images: Images::new(&host.layout, host.runtimes.clone()),
             api_certificate: ApiCertificate::new(&host.config),
@@ -286,7 +290,11 @@ impl<'a> Services<'a> {
         tasks::spawn(raft_membership::run(consensus.clone(), self.peers.clone(), self.lines.clone(), stop.clone()));
         self.audit.start(stop);
         tasks::spawn(crate::webhooks::run(consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
-        tasks::spawn(crate::chores::run(backend.clone(), stop.clone()));
+        let (chores, orders) = tokio::sync::mpsc::channel(1);
+        tasks::spawn(crate::chores::run(backend.clone(), orders, stop.clone()));
+        if let Some((socket, upkeep)) = test_orders::socket().zip(self.ordered_upkeep.clone()) {
+            tasks::spawn(TestOrders { chores, upkeep, reports: self.reports.clone() }.serve(socket));
+        }
         tasks::spawn(backend.clone().run_prewarm(stop.clone()));
         tasks::spawn(backend.clone().run_wakes(stop.clone()));
         tasks::spawn(backend.keep_postgres_copies(stop.clone()));
@@ -334,6 +342,7 @@ impl<'a> Services<'a> {
             backups: self.backups.clone(),
             history: self.history.clone(),
             tried_sources: Default::default(),
+            ordered_upkeep: self.ordered_upkeep.clone(),
         };
         tasks::spawn(self.storage.clone().run(stop.clone()));
         tasks::spawn(context.egress.clone().run(stop.clone()));

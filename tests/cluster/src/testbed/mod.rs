@@ -2,6 +2,7 @@
 //! If the test itself is killed, the next testbed kills the processes that it left behind.
 
 mod node_processes;
+mod orders;
 
 use crate::command::{self, Said};
 use crate::containers::{clear_containers, test_runtime, uids_of_node, vm_table};

@@ -15,7 +15,8 @@ impl Testbed {
 
     /// Starts a node's daemon with environment variables in addition to `Setup::env`.
     pub fn start_daemon_with(&mut self, number: usize, env: &[(String, String)]) -> anyhow::Result<()> {
-        let env = [&self.setup.env, env].concat();
+        let orders = [("PGSTEAD_TEST_ORDERS".to_string(), self.node(number).orders_socket().display().to_string())];
+        let env = [&orders[..], &self.setup.env, env].concat();
         let launcher = self.launcher(number);
         let node = &mut self.nodes[number - 1];
         let (config, log) = (node.config(), node.log());

@@ -226,6 +226,7 @@ async fn a_near_wraparound_is_not_healthy_and_each_limit_is_named_with_its_remed
     ensure!(view.why.contains("a wraparound is near"), "{}", view.why);
     let root = superuser(&bed, 1, "app").await?;
     root.batch_execute("BEGIN; SELECT txid_current(), 'a secret'; PREPARE TRANSACTION 'order-1'").await?;
+    bed.run_upkeep("app", 1, "ages").await?;
     for (code, part) in [
         ("sequence_near_end", "Sequence public.orders_id_seq in database app has used 79 %"),
         ("invalid_indexes", "public.failed in database app"),

@@ -117,6 +117,7 @@ async fn everyday_work_needs_only_commands() -> anyhow::Result<()> {
     };
     let events = bed.wait_for("each recreated object has an event", SOON, both).await?;
     ensure!(events.len() == 2 && events.iter().all(|event| event.contains("database shop was missing")), "{events:?}");
+    bed.run_upkeep("app", 1, "collations").await?;
     ensure!(bed.finding("app", "collation_changed").await?.contains("icu (\"default\")"));
 
     // The cluster's memory limit also applies to each session, even on a host without cgroup v2.

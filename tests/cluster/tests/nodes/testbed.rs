@@ -1,4 +1,4 @@
-//! Tests the testbed itself: it creates a cluster, kills the leader's node, and leaves no process or file behind.
+//! Tests the testbed itself: it creates a cluster, kills the leader's node, runs background work, and leaves no process or file behind.
 
 use crate::support::Bed;
 use pgstead_cluster_tests::{Load, Writers, check};
@@ -35,5 +35,37 @@ async fn a_cluster_survives_the_loss_of_its_leaders_node_and_the_testbed_leaves_
 
     drop(bed);
     assert!(!folder.exists() && pgstead_cluster_tests::below_folder(&folder).is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ordered_chore_or_upkeep_has_run_when_the_call_returns() -> anyhow::Result<()> {
+    let bed = Bed::start(1).await?;
+    bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
+    let sql = async |sql: &str| {
+        let said = bed.pgstead(&["psql", "app", "--superuser", "--", "-XAtc", sql]).await?;
+        anyhow::Ok(said.output()?.trim().to_string())
+    };
+
+    // Without an order, the leader would look at its databases again after a minute.
+    bed.pgstead(&["database", "create", "app", "shop"]).await?.output()?;
+    for name in ["first", "second"] {
+        sql(&format!("ALTER DATABASE shop RENAME TO shop_{name}")).await?;
+        bed.run_upkeep("app", 1, "roles_and_databases").await?;
+        assert_eq!(sql("SELECT count(*) FROM pg_database WHERE datname = 'shop'").await?, "1");
+    }
+
+    // After its first two rounds, this chore rests for ten minutes. That is longer than the testbed waits.
+    for _ in 0..3 {
+        bed.run_chore("ca_schedule").await?;
+    }
+    for chore in ["drains", "rollbacks"] {
+        bed.run_chore(chore).await?;
+    }
+
+    let refused = bed.run_chore("dishes").await.unwrap_err().to_string();
+    assert!(refused.contains("no chore \"dishes\"") && refused.contains("drains"), "{refused}");
+    let refused = bed.run_upkeep("app", 1, "dishes").await.unwrap_err().to_string();
+    assert!(refused.contains("no upkeep \"dishes\"") && refused.contains("own_archive"), "{refused}");
     Ok(())
 }

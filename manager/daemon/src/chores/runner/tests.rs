@@ -132,3 +132,17 @@ async fn a_panic_in_the_search_for_work_stops_no_chore() {
     runner.adjust(None, &Record::default()).await;
     see(&runner, &[], 0).await;
 }
+
+#[tokio::test]
+async fn an_ordered_step_begins_at_once_and_is_awaited_until_it_ends() {
+    let mut runner = runner(subjects);
+    runner.adjust(Some(1), &rebalanced()).await;
+    see(&runner, &["child", "shared", "step"], 1).await;
+    let mut hanging = runner.run_now(ChoreKind::Rebalancing);
+    tokio::time::timeout(Duration::from_secs(30), runner.run_now(ChoreKind::Notices)).await.unwrap();
+    assert_eq!(runner.node.borrow().iter().filter(|name| **name == "child").count(), 2);
+    assert!(runner.run_now(ChoreKind::Pauses).now_or_never().is_some(), "it has no work");
+    assert!((&mut hanging).now_or_never().is_none());
+    runner.adjust(Some(1), &Record::default()).await;
+    assert!(hanging.now_or_never().is_some(), "its work has ended");
+}

@@ -2,6 +2,7 @@
 
 use crate::member::is_steady;
 use crate::member::periodic::{Periodic, Turn};
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::CollationScan;
 use pgstead_types::{Finding, FindingCode, Tick};
@@ -52,5 +53,9 @@ impl CollationWatch {
              run REINDEX DATABASE, and ALTER DATABASE or ALTER COLLATION with REFRESH, as docs/operate/collations.md describes"
         );
         Some(Finding::warning(FindingCode::CollationChanged, message))
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.check.run_now(ended);
     }
 }

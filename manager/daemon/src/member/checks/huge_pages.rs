@@ -1,6 +1,7 @@
 //! Reports a member that lacks the huge pages that its settings ask for. Without that setting, nothing runs.
 
 use crate::member::periodic::{Periodic, Turn};
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_replication::instance::MissingHugePages;
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::report::PostgresSeen;
@@ -44,6 +45,10 @@ impl HugePageWatch {
             }
         }
         self.missing.map(|missing| Finding::warning(FindingCode::HugePagesMissing, describe(missing, cluster, member)))
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.check.run_now(ended);
     }
 }
 

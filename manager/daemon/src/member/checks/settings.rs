@@ -4,6 +4,7 @@ use super::postgres_versions::VersionWatch;
 use crate::member::is_steady;
 use crate::member::periodic::{Periodic, Turn};
 use crate::member_state::durable_notes::Notes;
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_replication::{AnyInstance, InstanceConfig, InstanceError};
 use pgstead_types::settings::{ENVIRONMENT, PostgresVersions, SettingsSeen};
 use std::collections::BTreeSet;
@@ -77,6 +78,10 @@ impl SettingsWatch {
 
     pub fn forget(&mut self) {
         *self = Self { version_watch: std::mem::take(&mut self.version_watch), ..Self::default() };
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.check.run_now(ended);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::member::context::NodeContext;
 use crate::member::periodic::{Periodic, Turn};
+use crate::member_state::ordered_upkeep::RunEnded;
 use crate::network::calls::Call;
 use crate::network::peers::{PeerAddress, Peers};
 use pgstead_replication::{AnyInstance, InstanceError};
@@ -93,6 +94,10 @@ impl FollowerWatch {
             }
             Err(_) => {}
         }
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.round.run_now(ended);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::member::context::NodeContext;
 use crate::member::periodic::{Periodic, Turn};
+use crate::member_state::ordered_upkeep::RunEnded;
 use crate::network::calls::{Call, Raw};
 use crate::network::peers::{Lane, PeerAddress};
 use pgstead_replication::instance::{ArchiveGap, ArchiveProgress, ArchiveSeen, Segment, archive_bound, wal_size_in};
@@ -123,6 +124,10 @@ impl ArchiveWatch {
             }
             Err(_) => {}
         }
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.round.run_now(ended);
     }
 }
 

@@ -7,6 +7,7 @@ use crate::member::instance_config::{self, SetupError};
 use crate::member::is_steady;
 use crate::member::periodic::{Periodic, Turn};
 use crate::member_state::durable_notes::Notes;
+use crate::member_state::ordered_upkeep::RunEnded;
 use crate::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::AnyInstance;
@@ -167,6 +168,10 @@ impl SlotWatch {
         }
         self.lower_since = None;
         self.budget_measured = next;
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.round.run_now(ended);
     }
 }
 

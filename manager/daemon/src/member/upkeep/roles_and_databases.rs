@@ -3,6 +3,7 @@
 
 use super::recreated_objects::Recreated;
 use crate::member::periodic::{Periodic, Turn};
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
 use pgstead_types::Epoch;
@@ -104,5 +105,9 @@ impl ObjectsWatch {
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot maintain roles and databases now");
             }
         }
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.check.run_now(ended);
     }
 }

@@ -126,6 +126,7 @@ async fn pgbackrest_restores_every_row_across_a_failover_with_unarchived_wal() -
     bed.run_command("cluster fork app copy").await?;
     ensure!(bed.sql("copy", "show archive_mode").await? == "off", "the fork archives");
     // The leader queues the earlier history files a round after its own, so its queue can be empty before they are sent.
+    bed.run_upkeep("app", last, "own_archive").await?;
     let histories = (2..=u32::from_str_radix(&newest[..8], 16)?).map(|timeline| format!("{timeline:08X}.history"));
     let has_histories = async || {
         let stored = pgbackrest(&["repo-ls", "--recurse", "archive"]).await.map_err(|error| format!("{error:#}"))?;

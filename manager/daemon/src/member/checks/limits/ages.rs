@@ -2,6 +2,7 @@
 
 use super::names::plain;
 use crate::member::periodic::{Periodic, Turn};
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{Ages, Counter, Holder, HolderKind};
 use pgstead_types::followers::FOLLOWER_SLOT_PREFIX;
@@ -75,6 +76,10 @@ impl AgeWatch {
             held_back_xids: ages.holders.first().map_or(0, |holder| holder.age),
             ..LimitsSeen::default()
         }
+    }
+
+    pub fn run_now(&mut self, ended: RunEnded) {
+        self.reading.run_now(ended);
     }
 }
 

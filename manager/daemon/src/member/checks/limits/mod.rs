@@ -6,6 +6,7 @@ mod catalogs;
 mod names;
 
 use crate::member::periodic::Turn;
+use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_types::report::limits::LimitsSeen;
 use pgstead_types::{Finding, Tick};
 use std::time::Duration;
@@ -43,5 +44,9 @@ impl LimitWatch {
     /// They concern the cluster, whichever member leads it.
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         self.ages.findings.iter().chain(&self.catalogs.findings).cloned()
+    }
+
+    pub fn read_ages_now(&mut self, ended: RunEnded) {
+        self.ages.run_now(ended);
     }
 }
