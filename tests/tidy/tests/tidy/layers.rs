@@ -15,7 +15,7 @@ const CORE: &[&[&str]] = &[
 ];
 
 const DAEMON: &[&[&str]] = &[
-    &["error_chain", "printing", "stop_signal", "tasks", "pki"],
+    &["error_chain", "panics", "printing", "stop_signal", "tasks", "pki"],
     &["host"],
     &["network", "member_state"],
     &["usage"],
