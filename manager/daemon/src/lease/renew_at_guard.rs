@@ -13,7 +13,8 @@ use pgstead_replication::instance::LeaseEnforcement;
 use pgstead_types::lease::{LeaseTimes, RefusalAnswer, RefusalRequest};
 use pgstead_types::record::{ClusterRecord, EpochConfig, Record};
 use pgstead_types::report::MemberReport;
-use pgstead_types::{ClusterId, MemberId, Tick};
+use pgstead_types::report::service::STALLED_FLUSH;
+use pgstead_types::{ClusterId, MemberId, Tick, Trouble};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,6 +142,13 @@ impl LeaseKeeper {
         end: Tick,
         logged: &mut Logged,
     ) {
+        // A node whose disk hangs may not even learn of a new controller. That one sees only standbys that hear their leader, and waits.
+        if cluster.members.len() > 1 && cluster.may_act_unasked() && seen.as_ref().is_some_and(has_hung_disk) {
+            return tracing::warn!(
+                cluster = %cluster.spec.name, member = %self.member,
+                "no controller is reachable and the disk hangs: the guard stops Postgres at the end of the lease"
+            );
+        }
         let Some(needed) = seen.and_then(|seen| refusals_needed(cluster, &seen)) else { return };
         let asked = Tick::now();
         let answers = needed.ask.iter().map(|member| self.ask(record, cluster, *member, &needed, times));
@@ -190,4 +198,10 @@ impl LeaseKeeper {
             }
         }
     }
+}
+
+/// False for a disk that is only full or slow: its Postgres still serves.
+fn has_hung_disk(seen: &MemberReport) -> bool {
+    seen.service.flushes_slower_than(STALLED_FLUSH)
+        && seen.troubles.iter().any(|it| matches!(it, Trouble::Unwritable { .. }))
 }

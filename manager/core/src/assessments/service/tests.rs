@@ -86,3 +86,19 @@ fn a_standby_with_a_slow_disk_leads_only_if_no_faster_one_has_or_can_fetch_its_w
     assert_eq!(decide([100_000, 500_000], 8, None), ("leads", member("c")));
     assert_eq!(decide([100, 500_000], 0, Some("c")), ("leads", member("c")));
 }
+
+#[test]
+fn a_standby_that_is_far_behind_in_replay_hands_its_last_records_to_a_current_one() {
+    const FAR: u64 = END + (100 << 20);
+    let is_fetched = |backlogs_mib: [u64; 2]| {
+        let world = refusing(&[]).electing(EpochReason::NodeLost, None).gone("a");
+        let world = world.promised("b", 2, at(2, FAR)).promised("c", 2, at(2, FAR + 8));
+        let world = world.on_standby("b", |it| it.replayed.0 -= backlogs_mib[0] << 20);
+        match world.on_standby("c", |it| it.replayed.0 -= backlogs_mib[1] << 20).decide().change {
+            Some(ClusterChange::FetchLog { fetch }) if fetch.to.member == member("b") => true,
+            Some(ClusterChange::Choose { leader, .. }) if leader.member == member("c") => false,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!([[0, 64], [0, 8], [60, 64]].map(is_fetched), [true, false, false]);
+}

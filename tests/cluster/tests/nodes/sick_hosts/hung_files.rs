@@ -5,7 +5,8 @@ use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::patroni::Program;
-use pgstead_cluster_tests::spawn_piped;
+use pgstead_cluster_tests::{Setup, spawn_piped, wait_until_gone};
+use pgstead_types::spec::ClusterSpec;
 use std::path::Path;
 
 const HANG: &str = "delay_enter=3600s";
@@ -121,4 +122,26 @@ async fn a_leader_stays_while_the_writes_of_both_wal_receivers_hang() -> anyhow:
     drop(hangs);
     ensure!(bed.wait_healthy("app", LATER).await?.epoch == epoch);
     bed.nothing_is_lost(writers).await.map(drop)
+}
+
+/// `a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises` shows that a sound leader goes on.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_does_not_outlast_its_lease() -> anyhow::Result<()> {
+    if !may_trace()? {
+        return Ok(());
+    }
+    let config = "[timing]\nlease_ms = 27000".to_string();
+    let mut bed = Bed::start_with(Setup { nodes: 5, config, ..Setup::default() }).await?;
+    bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
+    let (leader, standbys) = (bed.leader_node("app").await?, bed.standbys("app").await?);
+    let postmaster = bed.postmaster("app", leader).await?;
+    let probe = data_directory(&bed.superuser("app", "app").await?).await?.with_extension("probe");
+    for voter in bed.others(leader).into_iter().filter(|node| !standbys.contains(node)) {
+        bed.kill_daemon(voter)?;
+    }
+    let _hang = disturb(&bed, leader, &probe, "fdatasync", HANG).await?;
+    ensure!(wait_until_gone(&[postmaster], SOON).is_empty(), "the leader still runs");
+    let log = std::fs::read_to_string(bed.nodes()[leader - 1].log())?;
+    ensure!(log.contains("no controller is reachable and the disk hangs"), "it has ended for another reason");
+    Ok(())
 }
