@@ -5,7 +5,7 @@ use super::{lease, pause};
 use crate::observed::{Observed, Presence, witnesses};
 use crate::quorum::electable;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, Leadership, MemberRecord};
+use pgstead_types::record::{ClusterRecord, EpochReason, Leadership, MemberRecord};
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::report::service::{Logins, SLOW_FLUSH, STALLED_FLUSH, ServiceSeen};
 use pgstead_types::{Bytes, Finding, FindingCode, MemberId, Trouble};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// A disk must be this many times faster than a slow one to be worth a change of leader.
 const FASTER_MIN: u32 = 10;
-/// From this much more WAL to replay, a standby needs longer for its promotion than another one for fetching the last records from it.
+/// A standby with this much more WAL to replay than another one is far behind.
 const BACKLOG_MIN: Bytes = Bytes(32 << 20);
 
 pub(crate) fn of<'a>(
@@ -44,7 +44,7 @@ pub(crate) fn is_far_slower(own: Duration, other: Duration) -> bool {
 /// The members that an election avoids because another one would be promoted far sooner. A promotion replays all WAL, and flushes dozens of times.
 /// Speed never outweighs the member that was asked for, a pause, or commits that an asynchronous cluster could lose.
 pub(crate) fn slow_candidates(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
-    let Leadership::Electing { preferred, .. } = cluster.leadership else { return BTreeSet::new() };
+    let Leadership::Electing { reason, preferred } = cluster.leadership else { return BTreeSet::new() };
     if lease::asynchronous_config(cluster).is_some() || pause::kept_leader(cluster, observed).is_some() {
         return BTreeSet::new();
     }
@@ -52,12 +52,17 @@ pub(crate) fn slow_candidates(cluster: &ClusterRecord, observed: &Observed) -> B
     let fastest = cluster.members.keys().filter_map(flush_of).min();
     let is_slow =
         |member: &MemberId| flush_of(member).zip(fastest).is_some_and(|(own, other)| is_far_slower(own, other));
+    // A fetch restarts Postgres, which then replays from its last checkpoint. So a backlog counts only after a promotion has waited for one.
+    let has_waited = reason == EpochReason::PromotionFailed;
+    let is_avoided = |member: &MemberId| is_slow(member) || (has_waited && is_far_behind(cluster, observed, *member));
+    cluster.members.keys().copied().filter(|member| Some(*member) != preferred && is_avoided(member)).collect()
+}
+
+pub(crate) fn is_far_behind(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> bool {
     let standby = |member: &MemberId| observed.last(cluster, *member)?.as_standby();
     let backlog_of = |member: &MemberId| standby(member).and_then(|it| Some(it.position?.lsn.bytes_since(it.replayed)));
-    let least = cluster.members.keys().filter_map(backlog_of).min().unwrap_or(Bytes(0));
-    let is_behind = |member: &MemberId| backlog_of(member).is_some_and(|own| own.0 - least.0 >= BACKLOG_MIN.0);
-    let is_avoided = |member: &MemberId| Some(*member) != preferred && (is_slow(member) || is_behind(member));
-    cluster.members.keys().copied().filter(is_avoided).collect()
+    let least = cluster.members.keys().filter_map(backlog_of).min();
+    backlog_of(&member).zip(least).is_some_and(|(own, least)| own.0 - least.0 >= BACKLOG_MIN.0)
 }
 
 /// Whether the leader and at least one standby refuse even pgstead's own logins, and no standby accepts any. A database that was renamed

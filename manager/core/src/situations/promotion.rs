@@ -6,7 +6,9 @@ use crate::assessments::leader_isolation::is_replaying;
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::needed_leader::{Need, is_starting, need_of, was_stopped_by_lease};
 use crate::assessments::rebuild::why_rebuild;
-use crate::assessments::{checked_wal, evacuation, far_standbys, health, lease, streaming, zone_survival};
+use crate::assessments::{
+    checked_wal, evacuation, far_standbys, health, lease, pause, service, streaming, zone_survival,
+};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -71,6 +73,13 @@ pub(crate) fn await_promotion(
     let spent = fresh
         .and_then(|report| report.as_standby()?.position)
         .is_some_and(|position| position.timeline >= config.timeline);
+    // A current standby can fetch the last records, and be promoted sooner. That is tried once, and not for the target of a switchover.
+    let replay_deadline = (cluster.configs.len() == 2
+        && cluster.switchover.is_none()
+        && !config.asynchronous
+        && pause::kept_leader(cluster, observed).is_none()
+        && service::is_far_behind(cluster, observed, leader))
+    .then_some(began + policy.cut_patience);
     let why = match fresh {
         None if first => None,
         None => match observed.presence(member.node, policy) {
@@ -103,6 +112,8 @@ pub(crate) fn await_promotion(
                 Some("its promotion failed repeatedly")
             } else if observed.now >= deadline && !first {
                 Some("it took too long")
+            } else if replay_deadline.is_some_and(|at| observed.now >= at) {
+                Some("it is far behind in replay")
             } else {
                 None
             }
@@ -111,7 +122,8 @@ pub(crate) fn await_promotion(
     match why {
         None if first => Plan::wait(waiting(cluster, leader, "it is being made")),
         None if standby.is_some_and(is_replaying) => {
-            Plan::wait(waiting(cluster, leader, "it replays its WAL before its promotion")).until(deadline)
+            Plan::wait(waiting(cluster, leader, "it replays its WAL before its promotion"))
+                .until(replay_deadline.unwrap_or(deadline))
         }
         None => Plan::wait(waiting(cluster, leader, "it is being promoted")).until(deadline),
         Some(why) => {

@@ -1,7 +1,7 @@
 //! Tests that a symptom of all members keeps no other rule from acting.
 
 use super::*;
-use crate::observed::testing::{END, World, at, lag, member, world};
+use crate::observed::testing::{END, World, at, lag, member, set, world};
 use pgstead_types::record::{ClusterChange, EpochReason};
 
 fn refusing(names: &[&str]) -> World {
@@ -87,18 +87,32 @@ fn a_standby_with_a_slow_disk_leads_only_if_no_faster_one_has_or_can_fetch_its_w
     assert_eq!(decide([100, 500_000], 0, Some("c")), ("leads", member("c")));
 }
 
+const FAR: u64 = END + (100 << 20);
+
+/// `c` has a little more WAL than `b`.
+fn with_backlogs(backlogs_mib: [u64; 2]) -> World {
+    let world = refusing(&[]).gone("a").promised("b", 2, at(2, FAR)).promised("c", 2, at(2, FAR + 8));
+    let world = world.on_standby("b", |it| it.replayed.0 -= backlogs_mib[0] << 20);
+    world.on_standby("c", |it| it.replayed.0 -= backlogs_mib[1] << 20)
+}
+
 #[test]
-fn a_standby_that_is_far_behind_in_replay_hands_its_last_records_to_a_current_one() {
-    const FAR: u64 = END + (100 << 20);
-    let is_fetched = |backlogs_mib: [u64; 2]| {
-        let world = refusing(&[]).electing(EpochReason::NodeLost, None).gone("a");
-        let world = world.promised("b", 2, at(2, FAR)).promised("c", 2, at(2, FAR + 8));
-        let world = world.on_standby("b", |it| it.replayed.0 -= backlogs_mib[0] << 20);
-        match world.on_standby("c", |it| it.replayed.0 -= backlogs_mib[1] << 20).decide().change {
-            Some(ClusterChange::FetchLog { fetch }) if fetch.to.member == member("b") => true,
-            Some(ClusterChange::Choose { leader, .. }) if leader.member == member("c") => false,
-            other => panic!("{other:?}"),
-        }
+fn a_chosen_standby_that_is_far_behind_in_replay_gets_a_few_seconds() {
+    let is_given_up = |backlogs_mib| {
+        let mut world = with_backlogs(backlogs_mib).chosen("c", set(&["b"], 1));
+        assert_eq!(world.decide().change, None);
+        let change = world.later(Duration::from_secs(6)).decide().change;
+        matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::PromotionFailed, .. }))
     };
-    assert_eq!([[0, 64], [0, 8], [60, 64]].map(is_fetched), [true, false, false]);
+    assert_eq!([[0, 64], [0, 8], [60, 64]].map(is_given_up), [true, false, false]);
+}
+
+#[test]
+fn only_after_that_wait_does_a_current_standby_fetch_its_last_records() {
+    let is_fetched = |reason| match with_backlogs([0, 64]).electing(reason, None).decide().change {
+        Some(ClusterChange::FetchLog { fetch }) if fetch.to.member == member("b") => true,
+        Some(ClusterChange::Choose { leader, .. }) if leader.member == member("c") => false,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([EpochReason::PromotionFailed, EpochReason::NodeLost].map(is_fetched), [true, false]);
 }
