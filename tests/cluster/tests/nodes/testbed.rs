@@ -41,14 +41,14 @@ async fn a_cluster_survives_the_loss_of_its_leaders_node_and_the_testbed_leaves_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ordered_chore_or_upkeep_has_run_when_the_call_returns() -> anyhow::Result<()> {
     let bed = Bed::start(1).await?;
-    bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
+    let databases = [("shop".to_string(), Default::default())].into();
+    bed.create_cluster(&ClusterSpec { members: 1, databases, ..ClusterSpec::named("app") }).await?;
     let sql = async |sql: &str| {
         let said = bed.pgstead(&["psql", "app", "--superuser", "--", "-XAtc", sql]).await?;
         anyhow::Ok(said.output()?.trim().to_string())
     };
 
     // Without an order, the leader would look at its databases again after a minute.
-    bed.pgstead(&["database", "create", "app", "shop"]).await?.output()?;
     for name in ["first", "second"] {
         sql(&format!("ALTER DATABASE shop RENAME TO shop_{name}")).await?;
         bed.run_upkeep("app", 1, "roles_and_databases").await?;
