@@ -4,7 +4,7 @@
 # Usage: scripts/setup.sh [build] [postgres] [runner] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   runner     cargo-nextest, in target/ unless a recent one is installed; `make test` needs nothing beyond these three parts
+#   runner     cargo-nextest, in target/ unless a recent one is installed, and xz; `make test` needs nothing beyond these three parts
 #   test       the runner, and what the other tiers use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
 #              arping; pgBackRest; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
 #              server, an accessibility checker, an OpenID provider, OCI images of this machine's Postgres, and a registry for them
@@ -122,6 +122,8 @@ check_faults() {
 
 check_runner() {
     local version
+    # The data of earlier releases is stored with it.
+    has xz || packages+=(xz-utils)
     version=$(PATH=$PWD/target/runner/bin:$PATH cargo-nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([0-9.]*\).*/\1/p') &&
         at_least "$version" "$nextest_wanted" || runner=yes
 }
@@ -130,7 +132,6 @@ check_test() {
     check_runner
     check_faults
     has readelf || packages+=(binutils)
-    has xz || packages+=(xz-utils)
     has curl || packages+=(curl)
     has jq || packages+=(jq)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
