@@ -50,8 +50,14 @@ pub(crate) fn slow_candidates(cluster: &ClusterRecord, observed: &Observed) -> B
     }
     let flush_of = |member: &MemberId| observed.last(cluster, *member)?.service.flush();
     let fastest = cluster.members.keys().filter_map(flush_of).min();
-    let is_slow =
-        |member: &MemberId| flush_of(member).zip(fastest).is_some_and(|(own, other)| is_far_slower(own, other));
+    // The member that fetches has stopped its Postgres and reports no figures, but the reason for its fetch stands.
+    let fastest_beside = |member: &MemberId| match cluster.fetch() {
+        Some(fetch) if fetch.from.member == *member => Some(Duration::ZERO),
+        _ => fastest,
+    };
+    let is_slow = |member: &MemberId| {
+        flush_of(member).zip(fastest_beside(member)).is_some_and(|(own, other)| is_far_slower(own, other))
+    };
     // A fetch restarts Postgres, which then replays from its last checkpoint. So a backlog counts only after a promotion has waited for one.
     let has_waited = reason == EpochReason::PromotionFailed;
     let is_avoided = |member: &MemberId| is_slow(member) || (has_waited && is_far_behind(cluster, observed, *member));
@@ -61,7 +67,8 @@ pub(crate) fn slow_candidates(cluster: &ClusterRecord, observed: &Observed) -> B
 pub(crate) fn is_far_behind(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> bool {
     let standby = |member: &MemberId| observed.last(cluster, *member)?.as_standby();
     let backlog_of = |member: &MemberId| standby(member).and_then(|it| Some(it.position?.lsn.bytes_since(it.replayed)));
-    let least = cluster.members.keys().filter_map(backlog_of).min();
+    let is_fetched_from = cluster.fetch().is_some_and(|fetch| fetch.from.member == member);
+    let least = if is_fetched_from { Some(Bytes(0)) } else { cluster.members.keys().filter_map(backlog_of).min() };
     backlog_of(&member).zip(least).is_some_and(|(own, least)| own.0 - least.0 >= BACKLOG_MIN.0)
 }
 

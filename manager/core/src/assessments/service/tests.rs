@@ -116,3 +116,14 @@ fn only_after_that_wait_does_a_current_standby_fetch_its_last_records() {
     };
     assert_eq!([EpochReason::PromotionFailed, EpochReason::NodeLost].map(is_fetched), [true, false]);
 }
+
+#[test]
+fn the_holder_stays_avoided_while_the_member_that_fetches_is_down() {
+    let slow_disk = with_backlogs([0, 0]).report("b", |it| it.service.flush_us = Some(100));
+    for world in [with_backlogs([0, 64]), slow_disk.report("c", |it| it.service.flush_us = Some(500_000))] {
+        let mut world = world.electing(EpochReason::PromotionFailed, None);
+        assert!(matches!(world.decide_and_apply(), Ok(Some(ClusterChange::FetchLog { .. }))));
+        let world = world.down("b", None).report("b", |it| it.service.flush_us = None);
+        assert_eq!(slow_candidates(&world.record, &world.observed), [member("c")].into());
+    }
+}

@@ -46,38 +46,43 @@ library! {
     replay_behind: 2,
 }
 
-/// The replay would take far longer than the drill waits. The cut leaves the old leader with WAL that no standby has.
-const DIVERGED_BESIDE_SLOW_REPLAY: &str = "give_up_after = '10s'\n\
-    [[fault]]\ndo = 'slow-replay'\non = 'other-standby'\ndelay = '200ms'\nfor = '4s'\n\
-    [[fault]]\ndo = 'large-transaction'\nsize_mb = 90\nafter = '0s'\n\
-    [[fault]]\ndo = 'cut-off'\non = 'leader'\nfor = '3s'\nafter = '1s'\n\
-    [[fault]]\ndo = 'kill-host'\non = 'leader'\nfor = '3s'\nafter = '1s'";
-
-#[tokio::test]
-async fn a_diverged_old_leader_ends_the_wait_for_a_slow_replay() -> anyhow::Result<()> {
+/// Runs faults that a wrong reaction would not survive within the drill's patience.
+async fn loses_its_leader_and_no_row(faults: &str, options: &[&str]) -> anyhow::Result<()> {
     if !has_root()? {
         return Ok(());
     }
     let bed = Bed::empty().await?;
-    bed.drill(&format!("{} {ANY_SPEED}", bed.drill_file(DIVERGED_BESIDE_SLOW_REPLAY)?), &[], 0).await?;
+    let file = bed.drill_file(&format!("give_up_after = '10s'\n{faults}"))?;
+    bed.drill(&format!("{file} {ANY_SPEED}"), options, 0).await?;
     let verdict = bed.verdict()?;
     ensure!(measured(&verdict, "leader_changes") >= Some(1) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
     bed.has_nothing_left().map_err(Error::msg)
 }
 
-/// On Postgres 18, the standby's first WAL receiver for the new leader dies in its start, and no other follows.
-const NO_RECEIVER_AFTER_A_FAILOVER: &str = "give_up_after = '10s'\n\
-    [[fault]]\ndo = 'refuse-logins'\non = 'other-standby'\nfor = '9s'\n\
-    [[fault]]\ndo = 'cut-inbound'\non = 'leader'\nfor = '8s'\nafter = '4s'";
+/// This replay takes far longer than the drill waits.
+const BACKLOG: &str = "[[fault]]\ndo = 'slow-replay'\non = 'other-standby'\ndelay = '200ms'\nfor = '30s'\n\
+    [[fault]]\ndo = 'large-transaction'\nsize_mb = 90\nafter = '0s'\n";
 
+/// The cut leaves the old leader with WAL that no standby has.
+#[tokio::test]
+async fn a_diverged_old_leader_ends_the_wait_for_a_slow_replay() -> anyhow::Result<()> {
+    let faults = "[[fault]]\ndo = 'cut-off'\non = 'leader'\nfor = '3s'\nafter = '1s'\n\
+        [[fault]]\ndo = 'kill-host'\non = 'leader'\nfor = '3s'\nafter = '1s'";
+    loses_its_leader_and_no_row(&format!("{BACKLOG}{faults}"), &[]).await
+}
+
+/// The cut leaves the last commits on the slow standby alone.
+#[tokio::test]
+async fn a_current_standby_leads_although_one_with_a_slow_replay_has_more_wal() -> anyhow::Result<()> {
+    let faults = "[[fault]]\ndo = 'cut-off'\non = 'standby'\nfor = '1s'\nafter = '3s'\n\
+        [[fault]]\ndo = 'kill-host'\non = 'leader'\nfor = '20s'\nafter = '1s'";
+    loses_its_leader_and_no_row(&format!("{BACKLOG}{faults}"), &[]).await
+}
+
+/// On Postgres 18, the standby's first WAL receiver for the new leader dies in its start, and no other follows.
 #[tokio::test]
 async fn a_standby_that_starts_no_wal_receiver_is_restarted_for_its_new_leader() -> anyhow::Result<()> {
-    if !has_root()? {
-        return Ok(());
-    }
-    let (bed, postgres) = (Bed::empty().await?, format!("--postgres-bin={}", Pinned::V18.bin()?.display()));
-    bed.drill(&format!("{} {ANY_SPEED}", bed.drill_file(NO_RECEIVER_AFTER_A_FAILOVER)?), &[&postgres], 0).await?;
-    let verdict = bed.verdict()?;
-    ensure!(measured(&verdict, "leader_changes") >= Some(1) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
-    bed.has_nothing_left().map_err(Error::msg)
+    let faults = "[[fault]]\ndo = 'refuse-logins'\non = 'other-standby'\nfor = '9s'\n\
+        [[fault]]\ndo = 'cut-inbound'\non = 'leader'\nfor = '8s'\nafter = '4s'";
+    loses_its_leader_and_no_row(faults, &[&format!("--postgres-bin={}", Pinned::V18.bin()?.display())]).await
 }
