@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass
 
 # The expected seconds of a test that has never run on this machine.
-TIER_TEST_S = {"postgres": 10.0, "wide": 60.0, "slow": 300.0, "long": 600.0}
+TIER_TEST_S = {"postgres": 10.0, "wide": 60.0, "slow": 600.0, "long": 600.0}
 
 
 @dataclass(frozen=True)
