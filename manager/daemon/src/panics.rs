@@ -1,5 +1,5 @@
-//! Prints a backtrace with every panic. A panic on a production host may never come again, so nobody can set `RUST_BACKTRACE` first.
-//! That variable would also make every ordinary error capture one.
+//! Makes a pgstead process write its call stack to its log when it hits a bug (a Rust panic, not Postgres' `PANIC`). Rust does that only
+//! if `RUST_BACKTRACE` is set, and that variable would also make every ordinary error record a call stack.
 
 use std::backtrace::Backtrace;
 
