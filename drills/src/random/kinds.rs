@@ -46,6 +46,8 @@ impl fmt::Display for Kind {
     }
 }
 
+const STALLING_DELAY: &str = "2s";
+
 /// One `[[fault]]`, as text.
 pub struct Table(pub String);
 
@@ -67,6 +69,9 @@ impl Table {
     }
     fn after(self, seconds: u64) -> Self {
         self.with("after", format!("{seconds}s"))
+    }
+    pub fn stalls_disk(&self) -> bool {
+        self.0.contains(&format!("delay = \"{STALLING_DELAY}\""))
     }
 }
 
@@ -163,7 +168,8 @@ impl Kind {
             }
             Self::SlowDisk => {
                 // pgstead leaves a slow leader only once an hour, so the leader must still serve.
-                let delays: &[&str] = if member == LEADER { &["100ms", "500ms"] } else { &["100ms", "500ms", "2s"] };
+                let delays: &[&str] =
+                    if member == LEADER { &["100ms", "500ms"] } else { &["100ms", "500ms", STALLING_DELAY] };
                 disk(dice, Action::SlowDisk).with("delay", dice.pick(delays))
             }
             Self::HungDisk => disk(dice, Action::HangDisk),

@@ -1,7 +1,7 @@
 //! One round of a random drill, as the text of a drill file. It depends only on the seed and on its number, so any round can run alone.
 
 use super::dice::Dice;
-use super::kinds::Kind;
+use super::kinds::{Kind, Table};
 use crate::drill::check::{check_drill, check_throwaway};
 use crate::drill::file;
 use crate::drill::parts::{Drill, Mistake};
@@ -26,6 +26,9 @@ warm_up = "1s"
 
 /// Twice the time that pgstead takes for a leader that answers nothing.
 const OUTAGE_MS: u64 = 20_000;
+/// A standby with a stalled disk needs about ten flushes to confirm a new leader, and only then is the old leader rewound. pgstead waits for
+/// that on purpose: the other way is a full copy, which takes far longer for a large database.
+const OUTAGE_BESIDE_STALLED_DISK_MS: u64 = 45_000;
 /// A probe must fail, and its report must arrive.
 const FALSE_HEALTHY_MS: u64 = 12_000;
 /// A member may have to be copied twice, and the second copy waits for a minute.
@@ -43,8 +46,10 @@ impl Round {
         let kind = kind(seed, number);
         let tables = kind.draw(&mut Dice::new([seed, 1, number.into()]));
         let faults: String = tables.iter().map(|table| format!("\n{}", table.0)).collect();
+        let is_beside_stalled_disk = kind == Kind::TwoAtOnce && tables.iter().any(Table::stalls_disk);
+        let outage_ms = if is_beside_stalled_disk { OUTAGE_BESIDE_STALLED_DISK_MS } else { OUTAGE_MS };
         let usual =
-            [(Measure::Outage, OUTAGE_MS), (Measure::FalseHealthy, FALSE_HEALTHY_MS), (Measure::Recovery, RECOVERY_MS)];
+            [(Measure::Outage, outage_ms), (Measure::FalseHealthy, FALSE_HEALTHY_MS), (Measure::Recovery, RECOVERY_MS)];
         let mut limits = BTreeMap::from(usual.map(|(measure, ms)| (measure, Amount::Ms(ms))));
         if kind == Kind::CatalogLock {
             // The standbys have the same lock, so a failover only harms.

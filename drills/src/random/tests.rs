@@ -66,6 +66,13 @@ fn a_long_run_sends_every_signal_and_hits_every_process() {
 }
 
 #[test]
+fn only_a_fault_beside_a_stalled_disk_may_cause_a_longer_outage() {
+    let outage = |number| Round::draw(303, number, &[]).drill().unwrap().limits[&Measure::Outage].0;
+    assert_eq!([5, 6].map(outage), [Amount::Ms(20_000), Amount::Ms(45_000)]);
+    assert!((1..=1000).map(outage).filter(|most| *most != Amount::Ms(20_000)).count() < 20);
+}
+
+#[test]
 fn the_file_of_a_round_has_the_expectations_of_the_command_line() {
     let expected = ["outage=1500ms", "errors=70"].map(|limit| limit.parse().unwrap());
     let limits = Round::draw(1, 1, &expected).drill().unwrap().limits;

@@ -1,16 +1,21 @@
 //! Whether a leader is cut off from its standbys, and whether one of them could lead instead.
 
-use super::health;
 use super::promises::could_promise;
 use super::rebuild::why_rebuild;
 use super::streaming::CAUGHT_UP;
+use super::{health, service};
 use crate::observed::{Observed, remaining_contact};
 use crate::quorum::electable;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord, SyncSet};
+use pgstead_types::report::service::STALLED_FLUSH;
 use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
 use pgstead_types::{Finding, FindingCode, Incarnation, MemberId};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A standby flushes about ten times when it changes to a new timeline, and starts no WAL receiver meanwhile. This allows for twice that.
+const FLUSHES_TO_CONNECT: u32 = 20;
 
 /// The reachable standbys of `set` that were told to stream from this leader and receive nothing, including those still connecting.
 /// The standbys' reports decide this, because the leader's WAL senders notice a broken connection late.
@@ -69,14 +74,28 @@ pub(crate) fn another_could_lead(
         && electable(&cluster.configs, &others).is_ok()
 }
 
-pub(crate) fn count_healthy_disconnected(
-    cluster: &ClusterRecord,
+pub(crate) fn healthy_disconnected<'a>(
+    cluster: &'a ClusterRecord,
     observed: &Observed,
     policy: &Policy,
     leader: MemberId,
-    set: &SyncSet,
-) -> usize {
+    set: &'a SyncSet,
+) -> Vec<&'a MemberRecord> {
     disconnected_standbys(cluster, observed, policy, leader, set)
         .filter(|member| why_rebuild(cluster, observed, policy, member).is_none())
-        .count()
+        .collect()
+}
+
+/// The time that the quickest of these standbys may spend on its disk before it connects. It is zero unless all their disks are stalled.
+pub(crate) fn time_on_disk(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    standbys: &[&MemberRecord],
+) -> Duration {
+    let stalled_flush = |member: &&MemberRecord| {
+        let flush = service::of(cluster, observed, policy, member.id).and_then(|service| service.flush());
+        flush.filter(|flush| *flush >= STALLED_FLUSH).unwrap_or_default()
+    };
+    standbys.iter().map(stalled_flush).min().unwrap_or_default().saturating_mul(FLUSHES_TO_CONNECT)
 }

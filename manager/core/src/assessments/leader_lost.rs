@@ -225,16 +225,21 @@ fn check_isolation<'a>(
     }
     let Some(set) = leader_isolation::loaded_sync_set(cluster, primary) else { return LeaderSeen::Runs(primary) };
     // A standby that asks for removed WAL cannot stream from this leader, however good the line is. It waits for its rebuild.
-    let disconnected = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set)
+    let disconnected: Vec<_> = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set)
         .filter(|member| super::health::lacks_wal(cluster, observed, policy, member.id).is_none())
         .filter(|member| !service::receiver_awaits_disk(cluster, observed, policy, member.id))
-        .count();
+        .collect();
     // With `n` standbys in the sync set, commits stop only when `n - k + 1` are disconnected. With fewer, the leader is not replaced.
-    if set.needed == 0 || disconnected < set.promises_needed() {
+    if set.needed == 0 || disconnected.len() < set.promises_needed() {
         memory.cut = None;
         return LeaderSeen::Runs(primary);
     }
-    let since = *memory.cut.get_or_insert(observed.now);
+    let since = *memory.cut.get_or_insert(observed.now)
+        + leader_isolation::time_on_disk(cluster, observed, policy, &disconnected);
+    // Meanwhile the controller goes on with its other work, which may bring a sound standby back.
+    if observed.now < since {
+        return LeaderSeen::Runs(primary);
+    }
     let until = since + policy.cut_patience;
     // If no other member can be elected, a new epoch would only stop the replication that still works.
     if observed.now >= until && !leader_isolation::another_could_lead(cluster, observed, policy, leader) {

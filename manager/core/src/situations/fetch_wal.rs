@@ -78,7 +78,7 @@ pub(crate) fn awaited(
         "{} fetches the log that only {} holds, which {}",
         name(cluster, fetch.to),
         name(cluster, fetch.from),
-        if cluster.is_barred(fetch.from.member) { "never leads" } else { "is unhealthy" }
+        if cluster.is_barred(fetch.from.member) { "never leads" } else { "is unhealthy or slow" }
     );
     let finding = Finding::info(FindingCode::LogFetching, text).on_cluster(cluster.id).on_member(fetch.to.member);
     Some(Plan::wait(finding).until(until))

@@ -2,7 +2,9 @@
 //! A failover is preferred to degraded durability.
 
 use super::change_leader;
-use crate::assessments::leader_isolation::{another_could_lead, count_healthy_disconnected, finding, loaded_sync_set};
+use crate::assessments::leader_isolation::{
+    another_could_lead, finding, healthy_disconnected, loaded_sync_set, time_on_disk,
+};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -22,14 +24,16 @@ pub(crate) fn unconfirmed(
     primary: &PrimarySeen,
 ) -> Option<Plan> {
     let set = loaded_sync_set(cluster, primary)?;
-    let disconnected = count_healthy_disconnected(cluster, observed, policy, leader, set);
-    if set.needed == 0 || disconnected < set.promises_needed() || !another_could_lead(cluster, observed, policy, leader)
+    let disconnected = healthy_disconnected(cluster, observed, policy, leader, set);
+    if set.needed == 0
+        || disconnected.len() < set.promises_needed()
+        || !another_could_lead(cluster, observed, policy, leader)
     {
         memory.cut = None;
         return None;
     }
     let since = *memory.cut.get_or_insert(observed.now);
-    let until = since + policy.cut_patience;
+    let until = since + policy.cut_patience + time_on_disk(cluster, observed, policy, &disconnected);
     if observed.now < until {
         // A new leader is not replaced as isolated right away, because every standby needs some time to connect to it.
         return Some(Plan::default().until(until));
@@ -48,7 +52,9 @@ pub(crate) fn fail_over_instead_of_degrading(
     primary: &PrimarySeen,
 ) -> Option<Plan> {
     let set = loaded_sync_set(cluster, primary)?;
-    if count_healthy_disconnected(cluster, observed, policy, leader, set) == 0
+    let disconnected = healthy_disconnected(cluster, observed, policy, leader, set);
+    if disconnected.is_empty()
+        || !time_on_disk(cluster, observed, policy, &disconnected).is_zero()
         || !another_could_lead(cluster, observed, policy, leader)
     {
         return None;

@@ -63,6 +63,19 @@ fn standbys_that_hear_nothing_while_their_disks_hang_do_not_depose_the_leader() 
 }
 
 #[test]
+fn standbys_with_stalled_disks_get_more_time_to_connect_than_sound_ones() {
+    let is_left_after = |flush_us, seconds| {
+        let mut world = ["b", "c"].into_iter().fold(refusing(&[]), |world, name| {
+            world.disconnected(name).report(name, |report| report.service.flush_us = Some(flush_us))
+        });
+        world.decide();
+        matches!(world.later(Duration::from_secs(seconds)).decide().change, Some(ClusterChange::BeginEpoch { .. }))
+    };
+    assert_eq!([is_left_after(2_000_000, 30), is_left_after(2_000_000, 60)], [false, true]);
+    assert!(is_left_after(100, 6));
+}
+
+#[test]
 fn a_leader_without_a_standby_keeps_its_sessions_although_it_refuses_logins() {
     let refused = Logins::Refused { why: "FATAL".into(), is_general: true };
     assert!(!begins_epoch_within_a_minute(world().leader("a").report("a", |it| it.service.logins = Some(refused))));
