@@ -8,8 +8,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use pgstead_api::Code;
 use pgstead_api::client::{Client, ClientError};
 use pgstead_api::view::{
-    ArchiveView, ClusterView, JobView, NodeServiceView, NodeView, OperationStateView, OperationView,
+    ArchiveView, ClusterView, FindingView, Health, JobView, MemberView, NodeServiceView, NodeView, OperationStateView,
+    OperationView,
 };
+use pgstead_types::record::OperationKind;
 use pgstead_types::{BackupId, FindingCode, OperationId, Tick};
 use std::time::Duration;
 
@@ -20,6 +22,8 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Within this time, every reachable node has applied the entries that the controller has recorded.
 const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
+/// Within this time, a gateway has tried its port again, and a failed login has been tested again.
+const LOGINS_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Findings that hold an operation up.
 const OBSTACLES: &[FindingCode] = &[
@@ -41,8 +45,50 @@ const OBSTACLES: &[FindingCode] = &[
 /// Progress is one line.
 const OBSTACLES_SHOWN: usize = 3;
 
-/// The operation's end. Work that failed is a failure, work that goes on at the end of `timeout` another one.
+/// The end of a command's work. A creation has ended only when clients can log in to the cluster.
 pub async fn for_end(
+    client: &Client,
+    id: OperationId,
+    timeout: Duration,
+    screen: &mut Screen<'_>,
+) -> Result<OperationView, Failure> {
+    let began = Tick::now();
+    let operation = for_operation(client, id, timeout, screen).await?;
+    if operation.exact_kind() == OperationKind::CreateCluster {
+        let patience = timeout.saturating_sub(Tick::now().since(began)).min(LOGINS_PATIENCE);
+        for_logins(client, &operation.cluster.id.to_string(), patience).await?;
+    }
+    Ok(operation)
+}
+
+async fn for_logins(client: &Client, cluster: &str, patience: Duration) -> Result<(), Failure> {
+    let began = Tick::now();
+    // The creation has succeeded, whether or not its cluster can be read.
+    while let Some(view) = client.cluster(cluster).await.ok().filter(|view| view.health == Health::WritesWait) {
+        let Some(finding) = keeps_clients_out(&view) else { break };
+        if Tick::now().since(began) >= patience {
+            return Err(Failure::failed(format!(
+                "cluster {0} is created, but its connection string does not work: {1}. Do not create it again; \
+                 `pgstead cluster show {0}` shows when it serves",
+                view.name, finding.message
+            )));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+fn keeps_clients_out(cluster: &ClusterView) -> Option<&FindingView> {
+    let with = |codes: [FindingCode; 2]| cluster.findings.iter().filter(move |finding| codes.contains(&finding.code));
+    let gateway_down = |member: &MemberView| {
+        with([FindingCode::GatewayDown, FindingCode::PortTaken]).find(|it| it.node.as_ref() == Some(&member.node.name))
+    };
+    let all_down = || cluster.members.iter().map(gateway_down).collect::<Option<Vec<_>>>()?.pop();
+    with([FindingCode::LoginFails, FindingCode::LoginsWait]).next().or_else(all_down)
+}
+
+/// The operation's end. Work that failed is a failure, work that goes on at the end of `timeout` another one.
+pub async fn for_operation(
     client: &Client,
     id: OperationId,
     timeout: Duration,
@@ -130,7 +176,7 @@ async fn working_cluster(client: &Client, operation: &OperationView) -> String {
     if operation.recovers_tables {
         return client.table_recovery(&id).await.map_or(id, |view| view.copy.to_string());
     }
-    if operation.kind != pgstead_types::record::OperationKind::UpgradeCluster {
+    if operation.kind != OperationKind::UpgradeCluster {
         return id;
     }
     client.last_upgrade(&id).await.ok().and_then(|view| view.copy).map_or(id, |copy| copy.id.to_string())

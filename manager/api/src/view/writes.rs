@@ -5,7 +5,7 @@ use crate::backend_answers::finding_list::Subject;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::report::service::Logins;
-use pgstead_types::{FindingCode, MemberId, Trouble, settings};
+use pgstead_types::{Finding, FindingCode, MemberId, Trouble, settings};
 
 /// Findings of a node whose gateway takes no clients.
 const GATEWAY_DOWN: &[FindingCode] = &[FindingCode::GatewayDown, FindingCode::PortTaken];
@@ -52,8 +52,11 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         ));
     }
     // Any of them would do.
-    let is_down =
-        |node| observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code));
+    let own_port = Some(cluster.ports.read_write).filter(|port| *port != 0);
+    let keeps_out = |finding: &Finding| {
+        GATEWAY_DOWN.contains(&finding.code) && finding.port.zip(own_port).is_none_or(|(taken, own)| taken == own)
+    };
+    let is_down = |node| observed.findings.about(Subject::Node(node)).any(keeps_out);
     let mut reachable = observed.nodes.iter().filter(|(_, seen)| seen.reachable).map(|(node, _)| *node);
     let none_is_left = is_down(leader.node) && reachable.all(|node| is_down(node) || world.record.is_witness(node));
     none_is_left.then(|| "no node's gateway takes clients".to_string())
@@ -166,6 +169,21 @@ mod tests {
         let mut observed = observations(&record);
         observed.findings.push(Finding::error(FindingCode::PortTaken, "another program has it").on_node(node(2)));
         assert_eq!(judged(&record, &observed).0, Health::Healthy);
+    }
+
+    #[test]
+    fn a_taken_port_keeps_out_only_the_clients_of_its_cluster() {
+        let record = record();
+        let health_without = |port| {
+            let mut observed = observations(&record);
+            for node in record.nodes.keys() {
+                let taken = Finding { port: Some(port), ..Finding::error(FindingCode::PortTaken, "it is in use") };
+                observed.findings.push(taken.on_node(*node));
+            }
+            judged(&record, &observed).0
+        };
+        let own = record.clusters[&APP].ports.read_write;
+        assert_eq!([own, own + 3].map(health_without), [Health::WritesWait, Health::Healthy]);
     }
 
     #[test]

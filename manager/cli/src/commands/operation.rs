@@ -14,7 +14,7 @@ pub async fn run(command: &OperationCommands, client: &Client, screen: &mut Scre
         }
         OperationCommands::Show { id } => screen.show(&client.operation(*id, Duration::ZERO).await?, render::operation),
         OperationCommands::Wait { id, timeout } => {
-            let ended = wait::for_end(client, *id, *timeout, screen).await?;
+            let ended = wait::for_operation(client, *id, *timeout, screen).await?;
             screen.show(&ended, render::operation)
         }
     }
