@@ -2,7 +2,7 @@
 //! halfway, and lose no data.
 
 use crate::https::{ClientCertificate, send};
-use crate::support::{Bed, LATER, SOON, session};
+use crate::support::{Bed, LATER, LONG_TIMERS, SOON, session};
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -61,8 +61,9 @@ async fn configurations(bed: &Bed) -> anyhow::Result<()> {
         bed.pgstead(&["node", "run", "--config", &path.display().to_string()]).await
     };
     refused(&with(format!("zonne = \"b\"\n{good}")).await?, 1, &["zonne"])?;
-    refused(&with(format!("{good}\n[timing]\nheartbeat_ms = \"1s\"\n")).await?, 1, &["heartbeat_ms"])?;
-    refused(&with(format!("{good}\n[timing]\nsuspicion_ms = 200\n")).await?, 1, &["suspicion_ms", "1000"])?;
+    let with_timing = async |line: &str| with(good.replace(LONG_TIMERS, "") + "\n[timing]\n" + line).await;
+    refused(&with_timing("heartbeat_ms = \"1s\"").await?, 1, &["heartbeat_ms"])?;
+    refused(&with_timing("suspicion_ms = 200").await?, 1, &["suspicion_ms", "1000"])?;
     let data_dir = bed.node(1).data_dir().display().to_string();
     let nobodys = bed.folder().join("nobodys");
     let said = with(good.replace(&data_dir, &nobodys.display().to_string())).await?;
@@ -265,9 +266,10 @@ async fn a_port_in_use_is_reported_and_bound_as_soon_as_it_is_free() -> anyhow::
 
     let gateways = take(first.read_write + 3)?;
     // The cluster is created despite the occupied port, but becomes healthy only when clients can reach it.
-    bed.client()?.create_cluster(&single("second")).await?;
-    let message = bed.finding("second", "port_taken").await?;
-    ensure!(message.contains(&(first.read_write + 3).to_string()), "{message}");
+    let said = bed.pgstead(&["cluster", "create", "second", "--members", "1"]).await?;
+    refused(&said, 1, &["second is created", "does not work", &(first.read_write + 3).to_string()])?;
+    bed.finding("second", "port_taken").await?;
+    bed.wait_healthy("first", LATER).await?;
     drop(gateways);
     bed.wait_healthy("second", LATER).await?;
     session(&bed.read_write("second").await?).await?;

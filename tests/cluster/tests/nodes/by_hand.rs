@@ -1,15 +1,13 @@
 //! Tests an operator's work on one member and on a host, under writers. `scripts/try-reboot.sh` tests the reboot itself, with systemd.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::Setup;
 use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
 
 async fn three_nodes() -> anyhow::Result<Bed> {
-    let bed =
-        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits())
-            .await?;
+    let bed = Bed::start_with(Setup { nodes: 3, ..Setup::default() }.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     bed.wait_healthy("app", LATER).await?;
     Ok(bed)

@@ -1,7 +1,7 @@
 //! Tests cascaded standbys, which stream from a relay in their zone. They switch to the leader when the relay dies, and no change of leader
 //! loses a commit.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{ClusterView, MemberState, MemberView};
 use pgstead_cluster_tests::{Setup, Testbed};
@@ -10,7 +10,7 @@ use pgstead_types::spec::{Cascade, ClusterSpec};
 
 /// Starts a testbed with a cluster of four members in two zones.
 pub async fn bed(cascade: Cascade) -> anyhow::Result<Bed> {
-    let setup = Setup { nodes: 4, zones: 2, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 4, zones: 2, ..Setup::default() };
     let bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec { members: 4, cascade, ..ClusterSpec::named("app") }).await?;
     Ok(bed)

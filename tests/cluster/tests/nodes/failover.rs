@@ -1,7 +1,7 @@
 //! Tests failovers after leaders and standbys are killed or frozen. No acknowledged commit may be lost, and every cluster must become
 //! healthy again after the faults.
 
-use crate::support::{Bed, LATER, LOAD, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, LOAD, LONG_LEASE, REAL_TIMERS, SOON, session};
 use anyhow::ensure;
 use pgstead_api::view::{Health, MemberState, Phase};
 use pgstead_cluster_tests::{Process, Setup, Testbed, Writers, check};
@@ -13,7 +13,7 @@ use rustix::process::Signal;
 /// failover is the proof. The other attempts are for a busy machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_check_that_hangs_does_not_lengthen_a_failover() -> anyhow::Result<()> {
-    let bed = Bed::start(3).await?;
+    let bed = Bed::start_with(Setup { nodes: 3, config: REAL_TIMERS.to_string(), ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let hang = "SET allow_system_table_mods = on; ALTER VIEW pg_stat_database RENAME TO real_stat_database; \
                 CREATE VIEW pg_catalog.pg_stat_database AS SELECT real.* FROM real_stat_database AS real, pg_sleep(20)";
@@ -132,7 +132,7 @@ fn freeze_postgres(bed: &Testbed, number: usize) -> Vec<Process> {
 /// Only the standbys' Postgres processes are frozen. Their daemons keep running, so Raft keeps its quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_wait_while_the_postgres_of_both_standbys_is_frozen() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     let writers = bed.writers().await?;
     let leader = bed.leader_node("app").await?;
     let mut frozen = Vec::new();
@@ -150,7 +150,7 @@ async fn writes_wait_while_the_postgres_of_both_standbys_is_frozen() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_one_restarts_automatically_and_a_cluster_of_two_fails_over() -> anyhow::Result<()> {
-    let mut bed = Bed::start(3).await?;
+    let mut bed = Bed::start_with(Setup { nodes: 3, config: REAL_TIMERS.to_string(), ..Setup::default() }).await?;
     for (name, members) in [("one", 1), ("two", 2)] {
         bed.create_cluster(&ClusterSpec { members, ..ClusterSpec::named(name) }).await?;
     }
@@ -177,7 +177,7 @@ mod quick {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn losing_the_nodes_of_successive_leaders_loses_no_commit() -> anyhow::Result<()> {
-        let mut bed = Bed::with_cluster(3).await?;
+        let mut bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
         let writers = bed.writers().await?;
 
         let first = bed.leader_node("app").await?;
@@ -200,7 +200,7 @@ mod quick {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> anyhow::Result<()> {
-        let bed = Bed::with_cluster(3).await?;
+        let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
         let through_gateways = bed.writers().await?;
         // These clients connect directly, so they stay connected to the frozen leader until their statements time out.
         let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
@@ -223,7 +223,7 @@ mod quick {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_postmaster_dies_while_a_backend_is_busy_and_another_writes() -> anyhow::Result<()> {
-        let bed = Bed::with_cluster(3).await?;
+        let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
         let through_gateways = bed.writers().await?;
         let direct = Writers::start_at(&bed.direct("app").await?, LOAD, 1_000_000).await?;
         let leader = bed.leader_node("app").await?;

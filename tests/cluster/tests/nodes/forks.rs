@@ -1,7 +1,7 @@
 //! Tests forks: new clusters that start from the current data or a snapshot of another cluster, and are independent afterwards.
 
 use crate::faults::{LabSetup, in_lab};
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::{Disk, Setup, check};
@@ -87,7 +87,7 @@ async fn a_fork_of_a_snapshot_has_the_data_of_that_moment() -> anyhow::Result<()
 /// On storage with reflinks, a fork copies no data between nodes, whatever the size of the database.
 #[test]
 fn standbys_of_a_fork_start_from_snapshots_on_their_own_nodes() -> anyhow::Result<()> {
-    let setup = Setup { disk: Some(Disk::Xfs { mib: 4096 }), config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { disk: Some(Disk::Xfs { mib: 4096 }), ..Setup::default() };
     in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         fork_while_clients_write(bed).await?;
         let mut began = 0;

@@ -1,6 +1,6 @@
 //! Tests that series and logs outlive a host and a cluster, and that a real node serves every metric of the Grafana dashboard.
 
-use crate::support::{Bed, LONG_LEASE, SOON, session};
+use crate::support::{Bed, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::client::{Client, LogQuery, SeriesQuery};
 use pgstead_api::view::ServerLogView;
@@ -13,7 +13,7 @@ const DASHBOARD: &str = include_str!("../../../../packaging/grafana/pgstead.json
 
 fn sampling_every(ms: u32) -> Setup {
     let env = vec![("PGSTEAD_TEST_SAMPLE_MS".to_string(), ms.to_string())];
-    Setup { nodes: 3, env, config: LONG_LEASE.to_string(), ..Setup::default() }
+    Setup { nodes: 3, env, ..Setup::default() }
 }
 
 async fn metrics(bed: &Bed, nodes: &[usize]) -> Result<String, String> {

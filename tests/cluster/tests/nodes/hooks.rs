@@ -1,6 +1,6 @@
 //! The hooks `role-change` and `pre-stop` on real nodes. They fail or hang, and no restart, switchover or failover depends on them.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Process, Setup};
 use pgstead_types::spec::ClusterSpec;
@@ -31,7 +31,7 @@ impl Hooks {
             fs::write(directory.path().join(name), SCRIPT)?;
             fs::set_permissions(directory.path().join(name), fs::Permissions::from_mode(0o755))?;
         }
-        let config = format!("{LONG_LEASE}\n[hooks]\ndirectory = {:?}", directory.path());
+        let config = format!("[hooks]\ndirectory = {:?}", directory.path());
         let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }.with_short_waits()).await?;
         bed.create_cluster(&ClusterSpec::named("app")).await?;
         Ok((Self(directory), bed))

@@ -1,6 +1,6 @@
 //! Tests killing the daemon, the gateway and the guard separately, and all processes at once, while clients write.
 
-use crate::support::{Bed, LATER, SOON, session, started_at};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON, session, started_at};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Process, Target, wait_until_gone};
 use pgstead_types::Tick;
@@ -44,7 +44,7 @@ fn kill(process: &Process) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_gateway_is_restarted_and_a_killed_guard_takes_its_postgres_with_it() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     let writers = bed.writers().await?;
     let leader = bed.leader_node("app").await?;
     let direct = Watched::open(&bed.direct("app").await?).await?;
@@ -80,7 +80,7 @@ mod quick {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn killing_all_nodes_at_once_loses_no_commit() -> anyhow::Result<()> {
-        let mut bed = Bed::with_cluster(3).await?;
+        let mut bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
         let writers = bed.writers().await?;
         for number in 1..=3 {
             bed.freeze_node(number);
@@ -98,7 +98,7 @@ mod quick {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn postgres_and_its_clients_do_not_notice_that_daemons_die_under_load() -> anyhow::Result<()> {
-        let mut bed = Bed::with_cluster(3).await?;
+        let mut bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
         let writers = bed.writers().await?;
         let leader = bed.leader_node("app").await?;
         let epoch = bed.client()?.cluster("app").await?.epoch;

@@ -1,7 +1,7 @@
 //! Tests that a logical replication consumer misses no acknowledged commit when the leader changes. Postgres 17 synchronizes the slots
 //! itself, and pgstead copies them on older versions.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, newer_postgres, session};
+use crate::support::{Bed, LATER, SOON, newer_postgres, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::ConnectionView;
 use pgstead_cluster_tests::{Setup, Target, run};
@@ -177,7 +177,7 @@ impl Following {
 
 async fn on_newer_postgres(spec: ClusterSpec) -> anyhow::Result<Bed> {
     let bin = newer_postgres()?;
-    let config = format!("postgres_bin = [{bin:?}]\n{LONG_LEASE}\n");
+    let config = format!("postgres_bin = [{bin:?}]\n");
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
     bed.create_cluster(&spec).await?;
     Ok(bed)
@@ -210,8 +210,7 @@ async fn a_consumer_misses_no_acknowledged_commit_when_leaders_are_killed() -> a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
-    let config = format!("{LONG_LEASE}\n");
-    let mut bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
+    let mut bed = Bed::start(3).await?;
     bed.create_cluster(&spec).await?;
     let following = Following::start_by_slot(&bed, "").await?;
     let lacking = bed.finding("app", "slot_not_copied").await?;
@@ -240,7 +239,7 @@ async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
-    let bed = Bed::start_with(Setup { nodes: 3, config: format!("{LONG_LEASE}\n"), ..Setup::default() }).await?;
+    let bed = Bed::start(3).await?;
     bed.create_cluster(&spec).await?;
     let consumer = consumers_target(&bed).await?;
     for round in 1..=2 {

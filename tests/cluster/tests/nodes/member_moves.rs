@@ -2,7 +2,7 @@
 //! No acknowledged commit may be lost, and a finished move leaves no data on the old node.
 
 use crate::scaling::{members_are, volume};
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{Health, MemberView, NodeServiceView, VolumeState};
 use pgstead_cluster_tests::{Setup, Target};
@@ -10,7 +10,7 @@ use pgstead_types::Tick;
 use pgstead_types::spec::{ClusterSpec, Durability};
 
 async fn four_nodes(setup: Setup) -> anyhow::Result<Bed> {
-    let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..setup };
+    let setup = Setup { nodes: 4, ..setup };
     let bed = Bed::start_with(setup).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     Ok(bed)
@@ -158,7 +158,7 @@ async fn a_member_of_a_lost_host_is_replaced_and_its_volume_is_listed_when_the_h
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_standbys_that_a_commit_needs_are_replaced_when_their_hosts_are_lost() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 5, ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec { sync_replicas: Some(2), ..ClusterSpec::named("app") }).await?;
     let writers = bed.writers().await?;
@@ -213,7 +213,8 @@ async fn is_orphaned(bed: &Bed, lost: &MemberView) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_that_only_a_lost_leader_had_are_recovered_from_its_volume() -> anyhow::Result<()> {
     // An asynchronous leader is replaced only after its lease has expired, so the lease is kept short.
-    let setup = Setup { nodes: 3, config: "[timing]\nlease_ms = 15000".to_string(), ..Setup::default() };
+    let setup =
+        Setup { nodes: 3, config: "[timing]\nlease_ms = 15000\nsuspicion_ms = 5000".to_string(), ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     let durability = Durability::Asynchronous;
     bed.create_cluster(&ClusterSpec { members: 2, durability, ..ClusterSpec::named("app") }).await?;

@@ -2,7 +2,7 @@
 //! installed.
 
 use crate::scaling::members_are;
-use crate::support::{Bed, LATER, LONG_LEASE, session};
+use crate::support::{Bed, LATER, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Setup, postgres_bin, run};
 use pgstead_types::spec::ClusterSpec;
@@ -38,7 +38,7 @@ async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_it_is_installed() -> anyhow::Result<()>
 {
-    let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 4, ..Setup::default() };
     let mut bed = Bed::prepared(setup.with_short_waits()).await?;
     let (bin, package) = install_into(&bed.node(4).folder.join("installed")).await?;
     let hidden = |path: &Path| path.with_extension("hidden");

@@ -1,6 +1,6 @@
 //! Tests a pause on one deployment: a crash, a switchover, a lost host, and the expiry under another controller.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::Setup;
 use pgstead_types::spec::ClusterSpec;
@@ -26,9 +26,7 @@ async fn controller(bed: &Bed) -> anyhow::Result<usize> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_cluster_keeps_its_leader_until_the_pause_expires() -> anyhow::Result<()> {
-    let mut bed =
-        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits())
-            .await?;
+    let mut bed = Bed::start_with(Setup { nodes: 3, ..Setup::default() }.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let writers = bed.writers().await?;
     let (first, epoch) = (bed.leader_node("app").await?, bed.wait_healthy("app", LATER).await?.epoch);

@@ -1,9 +1,9 @@
 //! Tests that `placement explain` predicts the nodes that members get, and the exact message when a placement is refused.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{NodeRef, PlacementView};
-use pgstead_cluster_tests::{Said, Setup};
+use pgstead_cluster_tests::Said;
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeSet;
 
@@ -30,8 +30,7 @@ async fn nodes_of(bed: &Bed, cluster: &str) -> anyhow::Result<BTreeSet<String>> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn placement_explain_predicts_placements_and_refusals() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() };
-    let bed = Bed::start_with(setup).await?;
+    let bed = Bed::start(3).await?;
     let told = async || {
         let seen = explained(&bed, &[]).await.map_err(|error| format!("{error:#}"))?;
         let silent: Vec<&str> =

@@ -1,14 +1,13 @@
 //! Tests the list of queries, their cancel and the top statements, on a leader that another node asks.
 
-use crate::support::{Bed, LONG_LEASE, SOON, session};
+use crate::support::{Bed, SOON, session};
 use anyhow::{Context, ensure};
-use pgstead_cluster_tests::Setup;
 use pgstead_types::spec::ClusterSpec;
 use tokio_postgres::error::SqlState;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blockers_are_listed_and_a_query_is_cancelled_only_where_no_commit_is_at_risk() -> anyhow::Result<()> {
-    let bed = Bed::start_with(Setup { nodes: 2, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let bed = Bed::start(2).await?;
     let settings = [("shared_preload_libraries".to_string(), "pg_stat_statements".to_string())].into();
     bed.create_cluster(&ClusterSpec { members: 2, settings, ..ClusterSpec::named("app") }).await?;
     let client = bed.client_of(bed.others(bed.leader_node("app").await?)[0])?;

@@ -1,9 +1,9 @@
 //! Tests users' replication slots: they are listed, limited by the WAL budget, and reported before and after they are lost.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::SlotView;
-use pgstead_cluster_tests::{Setup, Target};
+use pgstead_cluster_tests::Target;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::spec::ClusterSpec;
 use tokio_postgres::{Client, NoTls};
@@ -67,7 +67,7 @@ async fn wait_for_member_slots(bed: &Bed) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_users_slot_is_reported_before_and_after_it_is_lost_and_members_keep_streaming() -> anyhow::Result<()> {
-    let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let bed = Bed::start(3).await?;
     let settings = [("wal_keep_size", "0"), ("min_wal_size", "32MB")];
     let settings = settings.map(|(name, value)| (name.to_string(), value.to_string())).into();
     let slot_wal_budget: WalBudget = "2GB".parse()?;

@@ -1,7 +1,7 @@
 //! Tests changing the number of members while clients write. New members are copied and join the sync set. A removed member loses no commit
 //! and leaves no data on its node, even if its daemon dies during the removal.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use crate::sync_set::ask;
 use anyhow::{Context, ensure};
 use pgstead_api::SpecChange;
@@ -35,7 +35,7 @@ pub fn volume(bed: &Bed, member: &MemberView) -> anyhow::Result<(usize, PathBuf)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 5, ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let (leader, standbys) = (bed.leader_node("app").await?, bed.standbys("app").await?);
@@ -81,7 +81,7 @@ mod quick {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<()> {
-        let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
+        let setup = Setup { nodes: 4, ..Setup::default() };
         let mut bed = Bed::start_with(setup).await?;
         bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
         let writers = bed.writers().await?;

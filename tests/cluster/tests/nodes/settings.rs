@@ -1,8 +1,8 @@
 //! Tests changing the Postgres settings of a running cluster while clients write.
 
-use crate::support::{Bed, LONG_LEASE, SOON, session};
+use crate::support::{Bed, SOON, session};
 use anyhow::ensure;
-use pgstead_cluster_tests::{Setup, Target};
+use pgstead_cluster_tests::Target;
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ async fn a_standby_keeps_replaying_when_its_new_leader_has_a_higher_max_connecti
 /// A standby cannot start with a lower `max_connections` than its primary had, so the leader must restart first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn max_connections_is_lowered_on_the_leader_first_and_no_commit_is_lost() -> anyhow::Result<()> {
-    let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let bed = Bed::start(3).await?;
     let settings = [("max_connections".to_string(), "160".to_string())].into();
     bed.create_cluster(&ClusterSpec { settings, ..ClusterSpec::named("app") }).await?;
     let writers = bed.writers().await?;

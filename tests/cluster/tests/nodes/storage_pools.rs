@@ -1,6 +1,6 @@
 //! Tests nodes with several storage pools: members use pools of the requested class, and a missing pool does not affect the other pools.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::Setup;
@@ -55,7 +55,7 @@ async fn a_leader_whose_only_pool_is_gone_is_replaced_and_its_node_keeps_running
 
 /// Starts two nodes. The first node has a second pool, of class `hdd`.
 async fn two_pools() -> anyhow::Result<Bed> {
-    let mut bed = Bed::prepared(Setup { nodes: 2, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let mut bed = Bed::prepared(Setup { nodes: 2, ..Setup::default() }).await?;
     for number in 1..=2 {
         let path = pool(&bed, number, "main");
         let mut text = format!("\n[[pool]]\nname = \"main\"\ndriver = \"dir\"\npath = {path:?}\n");

@@ -18,11 +18,18 @@ pub const SOON: Duration = Duration::from_secs(120);
 /// Deadline for work of several steps, each of which may wait for a daemon to start.
 pub const LATER: Duration = Duration::from_secs(600);
 
-/// A lease of 60 s for tests that do not test leases. On a busy machine, a slow restart of a daemon then stops no leader.
+/// The timers of a testbed without a table `[timing]`. On a busy machine, a late heartbeat or a slow restart then changes no leader.
+pub const LONG_TIMERS: &str = "timing = { lease_ms = 60000, suspicion_ms = 5000 }\n";
+/// The product's own timers, for a test of failure detection.
+pub const REAL_TIMERS: &str = "[timing]";
+/// The product's own wait for a silent host, with a lease that does not end during a test.
 pub const LONG_LEASE: &str = "[timing]\nlease_ms = 60000";
 
 /// A write load that always has a commit in flight, and is light enough for a machine with two cores.
 pub const LOAD: Load = Load { clients: 3, per_second: 30, retry: Duration::from_millis(20) };
+
+/// The group of `.config/nextest.toml` whose tests run alone.
+const ALONE: &str = "real-timers";
 
 static TURN: Mutex<()> = Mutex::const_new(());
 
@@ -47,6 +54,22 @@ impl DerefMut for Bed {
     }
 }
 
+/// Gives the nodes long timers, unless the test has its own. Refuses the real wait for a silent host if the runner runs other tests too.
+fn with_timers(mut setup: Setup, group: Option<String>) -> anyhow::Result<Setup> {
+    if !setup.config.contains("[timing]") {
+        setup.config.insert_str(0, LONG_TIMERS);
+    }
+    ensure!(
+        setup.config.contains("suspicion_ms") || group.is_none_or(|group| group == ALONE),
+        "this test has the real wait for a silent host, so it must run alone; add its module to the group {ALONE} in .config/nextest.toml"
+    );
+    Ok(setup)
+}
+
+fn test_group() -> Option<String> {
+    std::env::var("NEXTEST_TEST_GROUP").ok()
+}
+
 impl Bed {
     pub async fn start(nodes: usize) -> anyhow::Result<Self> {
         Self::start_with(Setup { nodes, ..Setup::default() }).await
@@ -54,7 +77,7 @@ impl Bed {
 
     pub async fn start_with(setup: Setup) -> anyhow::Result<Self> {
         let _turn = TURN.lock().await;
-        Ok(Self { bed: Testbed::start_with(setup).await?, _turn })
+        Ok(Self { bed: Testbed::start_with(with_timers(setup, test_group())?).await?, _turn })
     }
 
     /// Configures all nodes of `setup`, but starts and joins only the first `joined` nodes.
@@ -71,7 +94,7 @@ impl Bed {
     /// Writes the configuration files of the nodes and starts no process.
     pub async fn prepared(setup: Setup) -> anyhow::Result<Self> {
         let _turn = TURN.lock().await;
-        Ok(Self { bed: Testbed::prepare(Place::fresh(setup.nodes)?, setup)?, _turn })
+        Ok(Self { bed: Testbed::prepare(Place::fresh(setup.nodes)?, with_timers(setup, test_group())?)?, _turn })
     }
 
     /// Waits until the controller reaches `count` nodes, and every node that is meant to vote in Raft does so. Until then, some nodes may
@@ -92,7 +115,12 @@ impl Bed {
 
     /// Starts `nodes` nodes and creates the cluster `app` with a member on each node.
     pub async fn with_cluster(nodes: usize) -> anyhow::Result<Self> {
-        let bed = Self::start_with(Setup { nodes, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+        Self::with_cluster_and(nodes, "").await
+    }
+
+    /// The same, with `config` in every `node.toml`.
+    pub async fn with_cluster_and(nodes: usize, config: &str) -> anyhow::Result<Self> {
+        let bed = Self::start_with(Setup { nodes, config: config.to_string(), ..Setup::default() }).await?;
         let members = u8::try_from(nodes).context("too many nodes")?;
         bed.create_cluster(&ClusterSpec { members, ..ClusterSpec::named("app") }).await?;
         Ok(bed)
@@ -302,4 +330,19 @@ pub fn newer_postgres() -> anyhow::Result<PathBuf> {
     let bin = root.join("target/postgres-17/usr/lib/postgresql/17/bin");
     ensure!(bin.join("postgres").exists(), "{} is missing; run scripts/setup.sh test", bin.display());
     Ok(bin)
+}
+
+mod quick {
+    use super::*;
+
+    #[test]
+    fn only_a_test_that_runs_alone_gets_the_real_wait_for_a_silent_host() {
+        let config = |config: &str, group: &str| {
+            let setup = Setup { config: config.to_string(), ..Setup::default() };
+            with_timers(setup, Some(group.to_string())).map(|setup| setup.config).ok()
+        };
+        assert_eq!(config("[gateway]", "@global"), Some(format!("{LONG_TIMERS}[gateway]")));
+        assert_eq!(config(REAL_TIMERS, ALONE).as_deref(), Some(REAL_TIMERS));
+        assert_eq!((config(REAL_TIMERS, "@global"), config(LONG_LEASE, "@global")), (None, None));
+    }
 }

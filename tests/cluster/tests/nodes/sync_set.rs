@@ -5,13 +5,9 @@ use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::SpecChange;
 use pgstead_api::view::{ClusterView, RpoState, SyncSetView};
-use pgstead_cluster_tests::Setup;
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{Step, Tick};
 use std::time::Duration;
-
-/// A long lease, because these tests kill the leader's daemon repeatedly and must not stop its Postgres.
-const CONFIG: &str = "[timing]\nlease_ms = 60000";
 
 /// Waits until the recorded sync set has `members` standbys, requires `needed` of them, and has no pending change.
 async fn set_is(bed: &Bed, needed: u8, members: usize) -> anyhow::Result<ClusterView> {
@@ -104,8 +100,7 @@ async fn sync_replicas_changes_though_the_leaders_daemon_dies_during_the_change(
 /// The test uses five nodes, so that Raft keeps its quorum when two nodes die.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_returns() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 5, config: CONFIG.to_string(), ..Setup::default() };
-    let mut bed = Bed::start_with(setup).await?;
+    let mut bed = Bed::start(5).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let writers = bed.writers().await?;
     let away = *bed.standbys("app").await?.first().context("a standby")?;
@@ -134,8 +129,7 @@ async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_retur
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_available_cluster_commits_without_a_standby_until_the_standby_returns() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 3, config: CONFIG.to_string(), ..Setup::default() };
-    let mut bed = Bed::start_with(setup).await?;
+    let mut bed = Bed::start(3).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let writers = bed.writers().await?;
     ask(&bed, &SpecChange { durability: Some(Durability::Available), ..SpecChange::default() }).await?;

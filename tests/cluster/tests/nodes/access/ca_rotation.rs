@@ -1,6 +1,6 @@
 //! Rotates the CAs of a cluster and of the deployment while clients log in, controllers die and the leader fails.
 
-use crate::support::{Bed, LONG_LEASE, SOON, session};
+use crate::support::{Bed, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::client::Profile;
 use pgstead_api::view::{CaPhase, CaView};
@@ -112,7 +112,7 @@ async fn saw_no_error(all: Vec<Clients>) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_cas_rotate_through_a_dead_controller_and_a_failover() -> anyhow::Result<()> {
-    let mut bed = Bed::found(Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() }, 3).await?;
+    let mut bed = Bed::found(Setup { nodes: 4, ..Setup::default() }, 3).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let (stale, stale_profile) = (bed.read_write("app").await?, Profile::load(&bed.profile())?);
     let first_session = session(&stale).await?;

@@ -1,6 +1,6 @@
 //! Tests `pgstead node remove --compromised` on a running host that holds a leader and is the controller.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::client::{Client, Profile};
 use pgstead_api::view::{CaPhase, ExposureView, NodeServiceView};
@@ -72,9 +72,7 @@ fn entries(view: &ExposureView) -> Vec<&str> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locking_out_the_running_host_of_leader_and_controller_loses_no_row_and_leaks_no_secret() -> anyhow::Result<()>
 {
-    let mut bed =
-        Bed::found(Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits(), 3)
-            .await?;
+    let mut bed = Bed::found(Setup { nodes: 4, ..Setup::default() }.with_short_waits(), 3).await?;
     lead_and_control_from_the_first_node(&bed).await?;
     let (client, address) = (bed.client_of_any(&[2, 3])?, bed.node(1).host.clone());
     let remove = ["node", "remove", "n1", "--compromised"];

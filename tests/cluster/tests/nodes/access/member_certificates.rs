@@ -1,6 +1,6 @@
 //! Tests the certificates that members and gateways sign for a cluster: who can stream with them, and their renewal under logins.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::ConnectionView;
 use pgstead_cluster_tests::{Said, Setup, Target, postgres_bin, run};
@@ -152,7 +152,7 @@ async fn each_host_renews_its_own_certificates_and_no_login_fails() -> anyhow::R
     let directory = tempfile::tempdir()?;
     let clock = directory.path().join("clock");
     let env = vec![("PGSTEAD_TEST_CLOCK".to_string(), clock.display().to_string())];
-    let mut bed = Bed::found(Setup { nodes: 3, env, config: LONG_LEASE.to_string(), ..Setup::default() }, 2).await?;
+    let mut bed = Bed::found(Setup { nodes: 3, env, ..Setup::default() }, 2).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let view = bed.connection("app").await?;
     let tls = tls_directory(&bed, 1).await?;

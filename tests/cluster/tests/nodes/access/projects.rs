@@ -1,7 +1,7 @@
 //! A project on real nodes: a race for its last place, a lost host at its quotas, its token's rate limit, and a deleted cluster's events.
 
 use crate::https;
-use crate::support::{Bed, LATER, LONG_LEASE};
+use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use pgstead_api::Code;
@@ -43,7 +43,7 @@ async fn flood(bed: &Bed, number: usize, token: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_twenty_creations_gets_the_last_place_and_a_lost_member_is_replaced_at_the_quota() -> anyhow::Result<()>
 {
-    let setup = Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 3, ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     let saved = bed.folder().join("shop.json");
     run(&bed, "project create shop --clusters 1 --storage 2GB").await?;

@@ -1,6 +1,6 @@
 //! Tests access tokens on real nodes: a cluster's token from its creation to its revocation, and recovery after every profile is lost.
 
-use crate::support::{Bed, LONG_LEASE, SOON};
+use crate::support::{Bed, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::Code;
 use pgstead_api::client::{Client, Profile};
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 async fn three_nodes() -> anyhow::Result<Bed> {
-    Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()).await
+    Bed::start_with(Setup { nodes: 3, ..Setup::default() }.with_short_waits()).await
 }
 
 /// Runs a command that has no quoted arguments, and returns its output.

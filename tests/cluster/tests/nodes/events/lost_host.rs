@@ -1,7 +1,7 @@
 //! The events of a backup, a failover, a lost quorum and a host's return.
 
 use super::stream::{Message, Source};
-use crate::support::{Bed, LONG_LEASE, SOON};
+use crate::support::{Bed, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::client::EventQuery;
 use pgstead_api::view::{EventDataView, EventView};
@@ -40,7 +40,7 @@ async fn told_of_node(bed: &Bed, name: &str, last: [&str; 2]) -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_a_failover_a_lost_quorum_and_a_returning_host_are_told() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 3, ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let url = bed.folder().join("backups").display().to_string();

@@ -2,9 +2,9 @@
 //! `kill_points`, and the test then kills the node's other processes.
 
 use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab, leader_of};
-use crate::support::{Bed, LATER, LONG_LEASE};
+use crate::support::{Bed, LATER};
 use anyhow::ensure;
-use pgstead_cluster_tests::{Setup, until};
+use pgstead_cluster_tests::until;
 use pgstead_types::{Step, Tick};
 use std::fs;
 
@@ -19,11 +19,6 @@ fn after(step: Step) -> String {
 /// Starts a node's daemon so that it aborts at these kill points, once per point in the whole test.
 fn start_with_kill_points(bed: &mut Bed, node: usize, points: &[String]) -> anyhow::Result<()> {
     bed.start_daemon_with(node, &[("PGSTEAD_TEST_ABORT".to_string(), points.join(","))])
-}
-
-/// These tests use a long lease, because they do not test leases.
-fn lab_setup() -> LabSetup {
-    LabSetup { setup: Setup { config: LONG_LEASE.to_string(), ..Setup::default() }, ..LabSetup::default() }
 }
 
 /// Deletes the marker files of kill points that were hit, so that the daemons abort at those points again.
@@ -99,7 +94,7 @@ async fn clear_kill_points(bed: &mut Bed, nodes: &[usize]) -> anyhow::Result<()>
 
 #[test]
 fn nodes_die_during_switchovers() -> anyhow::Result<()> {
-    in_lab(lab_setup(), async |bed| {
+    in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         // In three switchovers, a node dies at a different moment: the old leader's after its clean stop, the new leader's before it
         // prepares its promotion, and the new leader's after its promotion.
@@ -154,7 +149,7 @@ async fn arm_standbys(bed: &mut Bed, moment: &str) -> anyhow::Result<(usize, Vec
 /// In the second round of this test, the new leader dies just after its promotion, before any standby of its sync set follows it.
 #[test]
 fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
-    in_lab(lab_setup(), async |bed| {
+    in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         for moment in [before(Step::Promote), after(Step::Promote), before(Step::OpenClients)] {
             let (leader, others, armed) = arm_standbys(bed, &moment).await?;
@@ -186,7 +181,7 @@ fn new_leaders_die_before_and_right_after_they_promote() -> anyhow::Result<()> {
 /// The old leader has WAL that no standby received, so its rejoin includes `pg_rewind`.
 #[test]
 fn a_node_dies_at_every_step_of_its_rejoin() -> anyhow::Result<()> {
-    in_lab(lab_setup(), async |bed| {
+    in_lab(LabSetup::default(), async |bed| {
         let clients = Clients::start(bed).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);

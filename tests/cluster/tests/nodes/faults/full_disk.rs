@@ -1,7 +1,7 @@
 //! Tests members whose disk fills up and later has free space again.
 
 use super::{Clients, LabSetup, another_leads, in_lab, rounds};
-use crate::support::{Bed, LATER, LONG_LEASE, session};
+use crate::support::{Bed, LATER, session};
 use anyhow::{bail, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::{Disk, Setup, Testbed, between, until};
@@ -99,8 +99,7 @@ fn a_full_disk_on_the_primary_loses_no_commit_and_freeing_space_heals_it() -> an
 /// before and after the fetch.
 #[test]
 fn a_standby_fetches_wal_and_leads_when_the_most_advanced_standby_has_a_full_disk() -> anyhow::Result<()> {
-    let setup =
-        Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), ..Setup::default() };
     in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         for daemon_dies in [false, true] {
@@ -180,8 +179,7 @@ fn leave_free(bed: &Bed, node: usize, room: u64) -> anyhow::Result<std::path::Pa
 /// It resumes automatically when space is freed. Its daemon dies before and after the step that limits writes.
 #[test]
 fn a_leader_on_a_full_pool_hands_over_or_refuses_writes_until_space_is_freed() -> anyhow::Result<()> {
-    let setup =
-        Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { disk: Some(Disk::Memory { mib: DISK_MIB }), ..Setup::default() };
     let settings = [("max_wal_size", "64MB"), ("min_wal_size", "32MB"), ("wal_keep_size", "32MB")];
     let settings: BTreeMap<_, _> = settings.map(|(name, value)| (name.to_string(), value.to_string())).into();
     in_lab(LabSetup { setup, settings, ..LabSetup::default() }, async |bed| {

@@ -1,16 +1,15 @@
 //! Tests members that differ by the rules of `[hosts]`.
 
 use super::{Clients, LabSetup, another_leads, in_lab};
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{bail, ensure};
-use pgstead_cluster_tests::{Setup, Target, between};
+use pgstead_cluster_tests::{Target, between};
 use pgstead_types::Tick;
 use std::time::Duration;
 
 #[test]
 fn no_commit_is_lost_that_only_a_member_that_never_leads_has() -> anyhow::Result<()> {
-    let setup = Setup { config: LONG_LEASE.to_string(), ..Setup::default() };
-    in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
+    in_lab(LabSetup::default(), async |bed| {
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
         let [holder, behind] = others[..] else { bail!("three nodes") };

@@ -1,7 +1,7 @@
 //! Tests failover, rejoin with and without `pg_rewind`, switchover and restart on the newer major versions of Postgres.
 
 use super::{Clients, LabSetup, another_leads, diverge_leader_and_kill_all, in_lab};
-use crate::support::{LATER, LONG_LEASE, newer_postgres, session};
+use crate::support::{LATER, newer_postgres, session};
 use anyhow::ensure;
 use pgstead_cluster_tests::Setup;
 use pgstead_cluster_tests::fixtures::Pinned;
@@ -25,7 +25,7 @@ fn postgres_18_fails_over_rewinds_and_switches_over() -> anyhow::Result<()> {
 }
 
 fn fail_over_rewind_and_switch_over(bin: &Path, major: u32) -> anyhow::Result<()> {
-    let setup = Setup { config: format!("postgres_bin = [{bin:?}]\n{LONG_LEASE}\n"), ..Setup::default() };
+    let setup = Setup { config: format!("postgres_bin = [{bin:?}]\n"), ..Setup::default() };
     in_lab(LabSetup { setup, ..LabSetup::default() }, async |bed| {
         let clients = Clients::start(bed).await?;
         let asking = session(&bed.read_write("app").await?).await?;
@@ -62,12 +62,7 @@ fn fail_over_rewind_and_switch_over(bin: &Path, major: u32) -> anyhow::Result<()
         for node in [1, 2, 3] {
             bed.lead_from(node).await?;
         }
-        // Retry `cluster restart`, as an operator would: a rolling restart fails if a member is slow to start again.
-        let restarted = async || {
-            let said = bed.pgstead(&["cluster", "restart", "app"]).await.and_then(|said| said.output());
-            said.map_err(|error| format!("{error:#}"))
-        };
-        bed.wait_for("every member is restarted", LATER, restarted).await?;
+        bed.run_command("cluster restart app").await?;
         clients.verify(bed).await.map(drop)
     })
 }

@@ -10,7 +10,7 @@ mod network_partitions;
 mod node_crashes;
 mod silent_hosts;
 
-use crate::support::{Bed, LATER, LOAD, SOON, session, with_own_network};
+use crate::support::{Bed, LATER, LOAD, REAL_TIMERS, SOON, session, with_own_network};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, Phase};
 use pgstead_cluster_tests::{Appends, History, Lab, Setup, Target, Testbed, Writers, check};
@@ -43,6 +43,12 @@ pub(crate) struct LabSetup {
     /// Creates extra clusters, so that every node runs a cluster's leader. Raft's leadership normally moves to a node without such a
     /// leader. With this option it stays, so a test can choose whether the Raft leader and the leader of `app` share a node.
     pub(crate) every_node_leads: bool,
+}
+
+impl LabSetup {
+    fn with_real_timers() -> Self {
+        Self { setup: Setup { config: REAL_TIMERS.to_string(), ..Setup::default() }, ..Self::default() }
+    }
 }
 
 /// Runs a test in a new lab, with three nodes and the three-member cluster `app`. If the machine cannot create a lab, the test fails in CI

@@ -5,7 +5,7 @@ use super::{
     let_it_last, rounds,
 };
 use crate::logical_replication::Following;
-use crate::support::{Bed, LATER, SOON, newer_postgres, session};
+use crate::support::{Bed, LATER, REAL_TIMERS, SOON, newer_postgres, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Appends, Direction, Fault, Setup, Target, between};
 use pgstead_types::Tick;
@@ -34,7 +34,7 @@ async fn cut_around(bed: &Bed, clients: &mut Clients, leader: usize, cut: &[Dire
 
 #[test]
 fn a_partitioned_primary_acknowledges_nothing_even_on_the_raft_leaders_node() -> anyhow::Result<()> {
-    in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::with_real_timers() }, async |bed| {
         let mut clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             for together in [Together::No, Together::Yes] {
@@ -48,7 +48,7 @@ fn a_partitioned_primary_acknowledges_nothing_even_on_the_raft_leaders_node() ->
 
 #[test]
 fn a_primary_is_replaced_after_a_one_way_partition_in_either_direction() -> anyhow::Result<()> {
-    in_lab(LabSetup::default(), async |bed| {
+    in_lab(LabSetup::with_real_timers(), async |bed| {
         let mut clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             let leader = bed.leader_node("app").await?;
@@ -65,7 +65,8 @@ fn a_primary_is_replaced_after_a_one_way_partition_in_either_direction() -> anyh
 /// A partitioned leader neither answers nor closes its connections, so the standbys' slot synchronization blocks on it.
 #[test]
 fn a_logical_consumer_misses_no_change_when_the_leader_is_partitioned() -> anyhow::Result<()> {
-    let setup = Setup { config: format!("postgres_bin = [{:?}]\n", newer_postgres()?), ..Setup::default() };
+    let setup =
+        Setup { config: format!("postgres_bin = [{:?}]\n{REAL_TIMERS}", newer_postgres()?), ..Setup::default() };
     in_lab(LabSetup { setup, logical_replication: true, ..LabSetup::default() }, async |bed| {
         let following = Following::start(bed).await?;
         for _ in 0..rounds() {
@@ -90,7 +91,7 @@ fn a_logical_consumer_misses_no_change_when_the_leader_is_partitioned() -> anyho
 /// If the history check missed this loss, the other tests would prove nothing.
 #[test]
 fn the_history_check_detects_commits_lost_under_synchronous_commit_local() -> anyhow::Result<()> {
-    in_lab(LabSetup::default(), async |bed| {
+    in_lab(LabSetup::with_real_timers(), async |bed| {
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);
         let (view, host) = (bed.connection("app").await?, bed.node(leader).host.clone());
@@ -121,7 +122,7 @@ fn the_history_check_detects_commits_lost_under_synchronous_commit_local() -> an
 /// Alternately partitions the primary from its standbys and the standbys from each other, with short healthy periods in between.
 #[test]
 fn a_flapping_network_loses_nothing_and_settles() -> anyhow::Result<()> {
-    in_lab(LabSetup::default(), async |bed| {
+    in_lab(LabSetup::with_real_timers(), async |bed| {
         let clients = Clients::start(bed).await?;
         let leader = bed.leader_node("app").await?;
         let others = bed.others(leader);

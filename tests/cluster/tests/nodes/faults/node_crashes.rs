@@ -30,7 +30,7 @@ async fn a_backend_is_busy(bed: &Bed, leader: usize) -> anyhow::Result<tokio::ta
 
 #[test]
 fn postmasters_and_nodes_of_leaders_die_one_after_the_other() -> anyhow::Result<()> {
-    in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::with_real_timers() }, async |bed| {
         let clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             let leader = bed.leader_node("app").await?;
@@ -63,7 +63,7 @@ fn postmasters_and_nodes_of_leaders_die_one_after_the_other() -> anyhow::Result<
 
 #[test]
 fn two_of_three_nodes_die_and_then_all_of_them() -> anyhow::Result<()> {
-    in_lab(LabSetup::default(), async |bed| {
+    in_lab(LabSetup::with_real_timers(), async |bed| {
         let clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             // Kill the leader and a standby, and then both standbys. In both cases the remaining node cannot elect a leader.
@@ -97,7 +97,7 @@ fn two_of_three_nodes_die_and_then_all_of_them() -> anyhow::Result<()> {
 
 #[test]
 fn a_thawed_leader_acknowledges_no_commit_after_it_was_replaced() -> anyhow::Result<()> {
-    in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::with_real_timers() }, async |bed| {
         let mut clients = Clients::start(bed).await?;
         for _ in 0..rounds() {
             for together in [Together::No, Together::Yes] {

@@ -19,7 +19,7 @@ fn verdicts(bed: &Bed) -> anyhow::Result<usize> {
 /// The cluster is idle, so only the answers of its Postgres show that the host lives.
 #[test]
 fn no_inquiry_condemns_a_frozen_daemon_or_a_host_that_has_just_stalled() -> anyhow::Result<()> {
-    in_lab(LabSetup::default(), async |bed| {
+    in_lab(LabSetup::with_real_timers(), async |bed| {
         let leader = leader_and_raft(bed, Together::No).await?;
         let daemon = bed.processes(leader).into_iter().find(|process| process.role() == "daemon");
         let daemon = daemon.context("the leader's node has no daemon")?;
@@ -40,7 +40,7 @@ fn no_inquiry_condemns_a_frozen_daemon_or_a_host_that_has_just_stalled() -> anyh
 /// The standby on the controller's node hears nothing of the leader either.
 #[test]
 fn a_controller_that_is_cut_off_condemns_no_other_host() -> anyhow::Result<()> {
-    in_lab(LabSetup::default(), async |bed| {
+    in_lab(LabSetup::with_real_timers(), async |bed| {
         leader_and_raft(bed, Together::No).await?;
         let_it_last(QUIET).await;
         let controller = raft_leader(bed).await?;
@@ -95,7 +95,7 @@ mod long {
     #[test]
     #[ignore = "needs a quiet machine"]
     fn a_frozen_or_cut_off_host_is_replaced_before_the_fixed_wait_also_with_the_controller() -> anyhow::Result<()> {
-        in_lab(LabSetup { every_node_leads: true, ..LabSetup::default() }, async |bed| {
+        in_lab(LabSetup { every_node_leads: true, ..LabSetup::with_real_timers() }, async |bed| {
             let clients = Clients::start(bed).await?;
             for (together, is_cut) in [(Together::No, false), (Together::No, true), (Together::Yes, false)] {
                 let mut times = Vec::<Duration>::new();

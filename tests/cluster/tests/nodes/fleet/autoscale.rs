@@ -1,14 +1,13 @@
 //! Tests autoscaling on real nodes, by measured load and by posted figures. The simulation has the long traces.
 
-use crate::support::{Bed, LONG_LEASE, SOON, session};
+use crate::support::{Bed, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::AutoscaleView;
-use pgstead_cluster_tests::Setup;
 use pgstead_types::autoscale::{Role, Verdict};
 
 /// Three nodes, and a cluster of two members that reacts within seconds.
 async fn start(options: &str) -> anyhow::Result<Bed> {
-    let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let bed = Bed::start(3).await?;
     let delays = "--autoscale grow_after=1s --autoscale shrink_after=3s";
     bed.run_command(&format!("cluster create app --members 2 {delays} {options}")).await?;
     Ok(bed)

@@ -1,6 +1,6 @@
 //! Tests that nodes measure real Postgres processes, and that admission counts CPU and memory.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::TopParams;
 use pgstead_api::view::{LoadView, TopView};
@@ -15,7 +15,7 @@ async fn small_hosts(nodes: usize) -> anyhow::Result<Bed> {
     let allowed = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok().and_then(|text| text.trim().parse().ok());
     let memory = (installed.min(allowed.unwrap_or(u64::MAX)) >> 20) - 1024;
     let cpu = std::thread::available_parallelism()?.get() - 1;
-    let config = format!("{LONG_LEASE}\n[reserve]\ncpu = {cpu}\nmemory = \"{memory}MB\"");
+    let config = format!("[reserve]\ncpu = {cpu}\nmemory = \"{memory}MB\"");
     let bed = Bed::start_with(Setup { nodes, config, ..Setup::default() }).await?;
     bed.wait_reachable(nodes).await?;
     Ok(bed)

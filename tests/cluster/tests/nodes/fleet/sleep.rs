@@ -1,6 +1,6 @@
 //! Tests sleep and wake: who wakes a cluster, what keeps it awake, faults on the way, and what many wakes leave behind.
 
-use crate::support::{Bed, LATER, LONG_LEASE, session};
+use crate::support::{Bed, LATER, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use pgstead_cluster_tests::{Setup, Target};
@@ -37,8 +37,7 @@ async fn put_to_sleep(bed: &Bed) -> anyhow::Result<()> {
 }
 
 async fn start(nodes: usize, options: &str) -> anyhow::Result<Bed> {
-    let bed =
-        Bed::start_with(Setup { nodes, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()).await?;
+    let bed = Bed::start_with(Setup { nodes, ..Setup::default() }.with_short_waits()).await?;
     bed.run_command(&format!("cluster create app --members {nodes} {options}")).await?;
     bed.sql("app", "create table if not exists t (id int primary key)").await?;
     bed.insert(1).await?;

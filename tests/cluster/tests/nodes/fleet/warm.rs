@@ -1,6 +1,6 @@
 //! Tests warm standbys, readers and rebalancing.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session, started_at};
+use crate::support::{Bed, LATER, SOON, session, started_at};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{MemberView, Role};
 use pgstead_cluster_tests::{Setup, Target, check};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use tokio_postgres::Client;
 
 fn three_nodes() -> Setup {
-    Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()
+    Setup { nodes: 3, ..Setup::default() }.with_short_waits()
 }
 
 fn node_of(member: &MemberView) -> anyhow::Result<usize> {
@@ -230,7 +230,7 @@ mod long {
 
 /// Begins the copy of a warm standby at 1 MB a second. Also returns a session on the leader, and a time before the copy.
 async fn begin_limited_copy() -> anyhow::Result<(Bed, Client, Tick)> {
-    let config = format!("disk_rate = \"100MB\"\nnetwork_rate = \"4MB\"\n{LONG_LEASE}");
+    let config = "disk_rate = \"100MB\"\nnetwork_rate = \"4MB\"".to_string();
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
     bed.run_command("cluster create app --members 2").await?;
     let on_leader = bed.superuser("app", "app").await?;

@@ -6,7 +6,7 @@
 
 mod crashing_daemons;
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, bail, ensure};
 use crashing_daemons::{CrashingDaemons, mark_of};
 use pgstead_api::view::{ClusterView, Health, Phase};
@@ -103,8 +103,7 @@ async fn healthy_view(bed: &Testbed) -> Result<ClusterView, String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() -> anyhow::Result<()> {
-    let config = LONG_LEASE.to_string();
-    let mut bed = Bed::found(Setup { nodes: 4, config, ..Setup::default() }, 3).await?;
+    let mut bed = Bed::found(Setup { nodes: 4, ..Setup::default() }, 3).await?;
     let three = [1, 2, 3];
 
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Creation, &three).await?;
@@ -307,8 +306,7 @@ async fn cascading_starts_though_daemons_die_at_every_step() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()> {
-    let config = LONG_LEASE.to_string();
-    let mut bed = Bed::start_with(Setup { nodes: 2, config, ..Setup::default() }).await?;
+    let mut bed = Bed::start(2).await?;
     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("source") }).await?;
     let owner = crate::support::session(&bed.read_write("source").await?).await?;
     owner.batch_execute("CREATE TABLE kept AS SELECT generate_series(1, 100) AS id").await?;
@@ -335,8 +333,7 @@ async fn a_fork_is_made_though_daemons_die_at_every_step() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_finishes_though_daemons_die_while_they_hold_clients() -> anyhow::Result<()> {
-    let config = LONG_LEASE.to_string();
-    let mut bed = Bed::start_with(Setup { nodes: 2, config, ..Setup::default() }).await?;
+    let mut bed = Bed::start(2).await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let app = bed.read_write("app").await?;
     let owner = crate::support::session(&app).await?;

@@ -1,7 +1,7 @@
 //! The writes move between two deployments: `app` in the first, and `dr` in the second.
 
 use super::followers::fill;
-use crate::support::{Bed, LOAD, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LOAD, LONG_TIMERS, SOON, session};
 use anyhow::ensure;
 use pgstead_api::view::{ClusterView, Health};
 use pgstead_cluster_tests::fixtures::Contents;
@@ -28,7 +28,7 @@ fn credentials(bed: &Testbed) -> String {
 
 /// Starts the second deployment with the standby cluster, and prepares the way back.
 async fn start_dr(home: &Testbed, nodes: usize) -> anyhow::Result<Testbed> {
-    let far = Testbed::start_with(Setup { nodes, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let far = Testbed::start_with(Setup { nodes, config: LONG_TIMERS.to_string(), ..Setup::default() }).await?;
     run(home, &format!("follower add app dr --save {}", credentials(home))).await?;
     run(&far, &format!("cluster create dr --members {nodes} --follow {}", credentials(home))).await?;
     run(&far, &format!("follower add dr app --save {}", credentials(&far))).await?;

@@ -1,6 +1,6 @@
 //! Tests minor upgrades on hosts with installations of their own, which the tests replace as a package manager would.
 
-use crate::support::{Bed, LATER, LONG_LEASE};
+use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::fixtures::{Contents, awkward};
 use pgstead_cluster_tests::{Setup, postgres_bin, run};
@@ -73,7 +73,7 @@ fn renumbered(mut program: Vec<u8>, old: &str, new: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_does_not_start_is_taken_back_and_a_good_one_can_be_undone() -> anyhow::Result<()> {
-    let mut bed = Bed::prepared(Setup { nodes: 3, config: LONG_LEASE.into(), ..Setup::default() }).await?;
+    let mut bed = Bed::prepared(Setup { nodes: 3, ..Setup::default() }).await?;
     let system = postgres_bin()?;
     let ask = async |options: &[&str]| run(&system.join("pg_config"), options, &[]).await?.output();
     let (directories, said) = (ask(&["--bindir", "--sharedir", "--pkglibdir"]).await?, ask(&["--version"]).await?);
@@ -138,7 +138,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "copies real installations"]
     async fn a_real_release_is_rehearsed_survives_the_daemons_deaths_and_is_undone() -> anyhow::Result<()> {
-        let mut bed = Bed::prepared(Setup { nodes: 3, config: LONG_LEASE.into(), ..Setup::default() }).await?;
+        let mut bed = Bed::prepared(Setup { nodes: 3, ..Setup::default() }).await?;
         install(&bed, Pinned::V15_EARLIER).await?;
         NODES
             .into_iter()

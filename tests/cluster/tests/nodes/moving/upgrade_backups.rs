@@ -1,7 +1,7 @@
 //! Tests that backups reach across a major upgrade, also when all hosts are lost before the new version's first backup.
 
 mod slow {
-    use crate::support::{Bed, LATER, LONG_LEASE};
+    use crate::support::{Bed, LATER, LONG_TIMERS};
     use anyhow::ensure;
     use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
     use pgstead_cluster_tests::{Setup, Testbed, check};
@@ -44,7 +44,7 @@ mod slow {
         std::fs::read_dir(manifests).into_iter().flatten().try_for_each(|file| std::fs::remove_file(file?.path()))?;
 
         let place = format!("--url {0}/near --recovery-key-file {0}/key", bed.folder().display());
-        let setup = Setup { nodes: 1, config: format!("{versions}{LONG_LEASE}"), ..Setup::default() };
+        let setup = Setup { nodes: 1, config: format!("{LONG_TIMERS}{versions}"), ..Setup::default() };
         let _lost = std::mem::replace(&mut *bed, Testbed::start_with(setup).await?);
         bed.expect_refusal(&format!("backup fetch app {place} --into @/plain"), "pgstead cluster restore").await?;
         bed.run_command(&format!("repository add near {place}")).await?;

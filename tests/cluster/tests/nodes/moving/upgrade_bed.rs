@@ -1,6 +1,6 @@
 //! A cluster of Postgres 15 with awkward objects, and the checks that all tests of major upgrades share.
 
-use crate::support::{Bed, LATER, LONG_LEASE, session};
+use crate::support::{Bed, LATER, session};
 use anyhow::ensure;
 use pgstead_api::view::UpgradeView;
 use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
@@ -17,7 +17,7 @@ pub fn on_15(members: u8) -> ClusterSpec {
 
 pub async fn bed_with(spec: ClusterSpec, newer: Pinned) -> anyhow::Result<Bed> {
     let older = if spec.postgres == Some(17) { Pinned::V17 } else { Pinned::V15 };
-    let config = format!("{}\n{LONG_LEASE}\nsuspicion_ms = 5000\n", Pinned::node_config(&[older, newer])?);
+    let config = Pinned::node_config(&[older, newer])?;
     let bed = Bed::start_with(Setup { nodes: spec.members.into(), config, ..Setup::default() }).await?;
     bed.create_cluster(&spec).await?;
     session(&bed.read_write("app").await?).await?.batch_execute(awkward::OBJECTS).await?;

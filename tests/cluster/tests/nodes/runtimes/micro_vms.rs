@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 const IN_VM: &str = "--runtime vm --image official";
 
 impl Bed {
-    async fn for_vms(nodes: usize, timing: &str) -> anyhow::Result<Self> {
+    async fn for_vms(nodes: usize, config: &str) -> anyhow::Result<Self> {
         let bed =
-            Self::start_with(Setup { nodes, config: format!("{timing}\n{}", vm_table()), ..Setup::default() }).await?;
+            Self::start_with(Setup { nodes, config: format!("{config}\n{}", vm_table()), ..Setup::default() }).await?;
         bed.add_image("official").await.map(|()| bed)
     }
 
@@ -50,7 +50,7 @@ mod long {
         if !can_run()? {
             return Ok(());
         }
-        let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
+        let mut bed = Bed::for_vms(1, "").await?;
         bed.expect_refusal("cluster create app --runtime vm", "image").await?;
         bed.run_command(&format!("cluster create app --members 1 --memory 768MB {IN_VM}")).await?;
         bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
@@ -155,7 +155,7 @@ mod long {
         if !can_run()? {
             return Ok(());
         }
-        let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
+        let mut bed = Bed::for_vms(1, "").await?;
         bed.run_command(&format!("cluster create app --members 1 {IN_VM}")).await?;
         bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
         bed.insert(1).await?;
@@ -203,7 +203,7 @@ mod long {
         if !can_run()? {
             return Ok(());
         }
-        let bed = Bed::for_vms(2, &format!("{LONG_LEASE}\n[gateway]\nhold_ms = 60000")).await?;
+        let bed = Bed::for_vms(2, "[gateway]\nhold_ms = 60000").await?;
         bed.run_command(&format!("cluster create app --members 2 {IN_VM}")).await?;
         bed.wait_healthy("app", LATER).await?;
         let client = session(&bed.read_write("app").await?).await?;
@@ -244,7 +244,7 @@ mod long {
         if !can_run()? {
             return Ok(());
         }
-        let bed = Bed::for_vms(1, LONG_LEASE).await?;
+        let bed = Bed::for_vms(1, "").await?;
         std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
         bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
         bed.run_command(&format!("cluster create app --members 1 --repository near {IN_VM}")).await?;
@@ -272,7 +272,7 @@ mod long {
         if !can_run()? {
             return Ok(());
         }
-        let bed = Bed::for_vms(1, LONG_LEASE).await?;
+        let bed = Bed::for_vms(1, "").await?;
         bed.add_image("broken").await?;
         bed.add_image("cron").await?;
         bed.run_command(&format!("cluster create app --members 1 {IN_VM}")).await?;
@@ -288,7 +288,7 @@ mod long {
         if !can_run()? {
             return Ok(());
         }
-        let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
+        let mut bed = Bed::for_vms(1, "").await?;
         let pools = bed.node(1).data_dir().join("pools").display().to_string();
         let run = |script: &str| run_blocking(Path::new("sh"), &["-ec", script, &pools])?.output();
         // The pool moves to a file system that can grow. The testbed unmounts it.

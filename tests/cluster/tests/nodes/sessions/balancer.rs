@@ -1,6 +1,6 @@
 //! The gateways behind a real HAProxy: health checks, the clients' addresses, sleep, and a gateway whose daemon is down.
 
-use crate::support::{Bed, LATER, LONG_LEASE};
+use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_api::client::SessionsAsked;
 use pgstead_api::view::Mode;
@@ -43,9 +43,7 @@ async fn log_in(bed: &Bed, target: &Target) -> anyhow::Result<tokio_postgres::Cl
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn haproxy_finds_the_gateways_that_serve_and_they_see_its_clients() -> anyhow::Result<()> {
-    let mut bed =
-        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits())
-            .await?;
+    let mut bed = Bed::start_with(Setup { nodes: 3, ..Setup::default() }.with_short_waits()).await?;
     let spec = bed.folder().join("app.toml");
     std::fs::write(&spec, "name = 'app'\n[tls]\nnames = ['db.test']\n[clients]\nallow = [{ from = ['127.0.0.1'] }]\n")?;
     bed.run_command(&format!("cluster create app --members 3 --file {}", spec.display())).await?;

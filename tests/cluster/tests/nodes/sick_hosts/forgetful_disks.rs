@@ -1,7 +1,7 @@
 //! Tests of disks that return less WAL than they have flushed, and of a host that is cloned.
 
 use super::{commit, copy, count_rows, data_directory, text, wait_until_true};
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Phase;
 use pgstead_cluster_tests::{ForeignPostgres, Setup, postgres_bin};
@@ -75,7 +75,7 @@ async fn a_former_leader_whose_checkpoint_record_is_damaged_is_rebuilt() -> anyh
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_a_restored_host_has_cost_are_reported_and_can_be_read_from_the_kept_data() -> anyhow::Result<()> {
-    let setup = Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let setup = Setup { nodes: 3, ..Setup::default() };
     let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;

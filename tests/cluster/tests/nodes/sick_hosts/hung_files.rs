@@ -1,7 +1,7 @@
 //! Tests of single processes whose reads or writes hang or fail, while the rest of their host works.
 
 use super::{commit, count_rows, data_directory};
-use crate::support::{Bed, LATER, SOON};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::view::Health;
 use pgstead_cluster_tests::patroni::Program;
@@ -44,7 +44,7 @@ async fn a_leader_whose_report_is_not_renewed_is_replaced() -> anyhow::Result<()
     if !may_trace()? {
         return Ok(());
     }
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
     let leader = bed.leader_node("app").await?;
     let file = data_directory(&bed.superuser("app", "app").await?).await?.join("PG_VERSION");
@@ -64,7 +64,7 @@ async fn an_error_of_the_disk_is_named_and_the_data_serves_again_after_it() -> a
     if !may_trace()? {
         return Ok(());
     }
-    let bed = Bed::with_cluster(1).await?;
+    let bed = Bed::with_cluster_and(1, LONG_LEASE).await?;
     commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
     let file = data_directory(&bed.superuser("app", "app").await?).await?.join("PG_VERSION");
     let failure = disturb(&bed, 1, &file, "read", "error=EIO").await?;
@@ -81,7 +81,7 @@ async fn a_controller_whose_data_dir_hangs_is_named_and_goes_on_recording() -> a
     if !may_trace()? {
         return Ok(());
     }
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     let (client, leader) = (bed.client()?, bed.leader_node("app").await?);
     let has_settled = async || {
         let name = client.status().await.map_err(|error| error.to_string())?.controller.map(|it| it.name);
@@ -108,7 +108,7 @@ async fn a_leader_stays_while_the_writes_of_both_wal_receivers_hang() -> anyhow:
     if !may_trace()? {
         return Ok(());
     }
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     let writers = bed.writers().await?;
     let (leader, epoch) = (bed.leader_node("app").await?, bed.client()?.cluster("app").await?.epoch);
     let (options, mut hangs) = (format!("--trace=pwrite64 --inject=pwrite64:{HANG}"), Vec::new());

@@ -1,7 +1,7 @@
 //! Tests of leaders that crash inside a record, hang, or cannot be logged in to.
 
 use super::{commit, count_rows, text, wait_until_true};
-use crate::support::{Bed, LATER, SOON};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON};
 use anyhow::ensure;
 use pgstead_api::view::Health;
 use rustix::process::Signal;
@@ -23,7 +23,7 @@ async fn lock_logins(bed: &Bed) -> anyhow::Result<Client> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_leader_that_crashes_inside_a_record_leads_again() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
     let (leader, epoch) = (bed.leader_node("app").await?, bed.client()?.cluster("app").await?.epoch);
     bed.pgstead(&["cluster", "pause", "app", "--for", "2h"]).await?.output()?;
@@ -53,7 +53,7 @@ async fn a_paused_leader_that_crashes_inside_a_record_leads_again() -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_leader_without_a_standby_is_restarted() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(1).await?;
+    let bed = Bed::with_cluster_and(1, LONG_LEASE).await?;
     commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
     let epoch = bed.client()?.cluster("app").await?.epoch;
     ensure!(bed.postmaster("app", 1).await?.signal(Signal::STOP));
@@ -64,7 +64,7 @@ async fn a_hung_leader_without_a_standby_is_restarted() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_dies_with_a_lock_on_a_catalog_is_replaced() -> anyhow::Result<()> {
-    let mut bed = Bed::with_cluster(3).await?;
+    let mut bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     commit(&bed, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await?;
     let leader = bed.leader_node("app").await?;
     let _holder = lock_logins(&bed).await?;
@@ -79,7 +79,7 @@ async fn a_leader_that_dies_with_a_lock_on_a_catalog_is_replaced() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_command_leaves_a_leader_that_takes_no_login_or_does_not_answer() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     let writers = bed.writers().await?;
     let first = bed.leader_node("app").await?;
     let _holder = lock_logins(&bed).await?;
@@ -100,7 +100,7 @@ async fn one_command_leaves_a_leader_that_takes_no_login_or_does_not_answer() ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_whose_owner_gets_no_connection_is_not_healthy_and_keeps_its_leader() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, LONG_LEASE).await?;
     let (root, epoch) = (bed.superuser("app", "app").await?, bed.client()?.cluster("app").await?.epoch);
     root.batch_execute("ALTER DATABASE app CONNECTION LIMIT 0").await?;
     let said = bed.finding("app", "login_fails").await?;

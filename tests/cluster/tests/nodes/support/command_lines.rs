@@ -1,14 +1,13 @@
 //! Runs command lines and SQL on a testbed, and sets up a cluster with backups and a table of numbered rows.
 
-use super::{Bed, LATER, LONG_LEASE};
+use super::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::Setup;
 
 impl Bed {
     /// Starts `nodes` nodes and the cluster `app`, with the table `t` and a first backup in the directory repository `near`.
     pub async fn with_backups(nodes: usize, config: &str, options: &str) -> anyhow::Result<Self> {
-        let bed =
-            Self::start_with(Setup { nodes, config: format!("{config}\n{LONG_LEASE}"), ..Setup::default() }).await?;
+        let bed = Self::start_with(Setup { nodes, config: config.to_string(), ..Setup::default() }).await?;
         std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
         bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
         bed.run_command(&format!("cluster create app --members {nodes} --repository near {options}")).await?;

@@ -1,15 +1,15 @@
 //! The steps that the tests of imports share. The cluster is always `app`.
 
-use crate::support::{Bed, LATER, LOAD, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, LOAD, SOON};
 use anyhow::{bail, ensure};
 use pgstead_api::view::{ClusterView, Health};
 use pgstead_cluster_tests::fixtures::{Contents, awkward};
-use pgstead_cluster_tests::{ForeignPostgres, Setup, Target, Writers, check};
+use pgstead_cluster_tests::{ForeignPostgres, Target, Writers, check};
 use pgstead_types::{Lsn, Tick};
 use tokio_postgres::Client;
 
 pub async fn bed(nodes: usize) -> anyhow::Result<Bed> {
-    Bed::start_with(Setup { nodes, config: LONG_LEASE.to_string(), ..Setup::default() }).await
+    Bed::start(nodes).await
 }
 
 pub async fn run(bed: &Bed, line: &str) -> anyhow::Result<String> {

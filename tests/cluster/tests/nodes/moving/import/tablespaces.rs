@@ -2,7 +2,7 @@
 
 use super::steps::{caught_up, import, kept_everything, request_promotion, run, writers};
 use crate::checksums::remove_checksums;
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::fixtures::Pinned;
 use pgstead_cluster_tests::{ForeignPostgres, Setup};
@@ -43,7 +43,7 @@ async fn grow_to(bed: &Bed, rows: u32) -> anyhow::Result<()> {
 }
 
 async fn fold_and_use(older: Pinned, newer: Pinned, major: u16) -> anyhow::Result<()> {
-    let config = format!("{}\n{LONG_LEASE}\n", Pinned::node_config(&[older, newer])?);
+    let config = Pinned::node_config(&[older, newer])?;
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
     std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
     bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;

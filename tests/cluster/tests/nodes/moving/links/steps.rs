@@ -1,6 +1,6 @@
 //! A source like a managed service, writers on both sides of a link, and the commands that the tests share.
 
-use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
+use crate::support::{Bed, LATER, SOON, session};
 use anyhow::ensure;
 use pgstead_api::links::LinkView;
 use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
@@ -23,8 +23,7 @@ pub const TRACES: &str =
 /// Without versions, the nodes use the machine's Postgres.
 pub async fn bed(nodes: usize, versions: &[Pinned]) -> anyhow::Result<Bed> {
     let programs = if versions.is_empty() { String::new() } else { Pinned::node_config(versions)? };
-    let config = format!("{programs}\n{LONG_LEASE}\nsuspicion_ms = 5000\n");
-    Bed::start_with(Setup { nodes, config, ..Setup::default() }.with_short_waits()).await
+    Bed::start_with(Setup { nodes, config: programs, ..Setup::default() }.with_short_waits()).await
 }
 
 /// Its ordinary role `postgres` has the rights that providers give to their customers.
