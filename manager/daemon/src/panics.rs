@@ -1,5 +1,5 @@
-//! Makes a pgstead process write its call stack to its log when it hits a bug (a Rust panic, not Postgres' `PANIC`). Rust does that only
-//! if `RUST_BACKTRACE` is set, and that variable would also make every ordinary error record a call stack.
+//! Each pgstead process logs a backtrace when its Rust code panics. This has nothing to do with the log level `PANIC` of Postgres.
+//! Setting `RUST_BACKTRACE` instead would make the process capture a backtrace for every ordinary error too.
 
 use std::backtrace::Backtrace;
 
