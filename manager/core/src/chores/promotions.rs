@@ -4,7 +4,7 @@ use super::job::{Answer, Job, Outcome};
 use super::round::{Decider, Level, Round, Seen, Sooner};
 use crate::situations::cutover::Cutover;
 use pgstead_types::record::{Command, Lifecycle, Promotion, SourceChange};
-use pgstead_types::{ClusterId, Finding, FindingCode, Position};
+use pgstead_types::{ClusterId, Finding, FindingCode, Position, Tick};
 use std::time::Duration;
 
 /// How often the controller's view is read. Clients cannot write while a shutdown checkpoint waits to be noticed.
@@ -21,11 +21,21 @@ pub struct Promoting {
     wait: Duration,
     /// The promotion and the source's shutdown checkpoint from before the source was asked.
     asked: Option<(Promotion, Option<Position>)>,
+    /// Since when the source and the head have allowed the promotion.
+    ready_since: Option<Tick>,
 }
 
 impl Promoting {
     pub fn of(cluster: ClusterId) -> Self {
-        Self { cluster, before: None, wait: Duration::ZERO, asked: None }
+        Self { cluster, before: None, wait: Duration::ZERO, asked: None, ready_since: None }
+    }
+
+    fn await_members(&mut self, cutover: Cutover<'_>, change: SourceChange) -> Result<SourceChange, String> {
+        let SourceChange::Promote { end, .. } = &change else { return Ok(change) };
+        match cutover.returning_member(end, *self.ready_since.get_or_insert(cutover.observed.now)) {
+            Some(member) => Err(format!("{member} has not reported its WAL yet, and would need a full copy")),
+            None => Ok(change),
+        }
     }
 
     fn propose(&self, seen: Seen<'_>, change: SourceChange) -> Job {
@@ -58,7 +68,7 @@ impl Decider for Promoting {
             (Job::AskSource(cluster), Ok(Answer::Source(source)), Some((promotion, asked_at))) => {
                 // The decision names the revision from before the questions, so the record refuses it if the source's address has changed.
                 let cutover = Cutover { cluster: &cluster, observed: seen.observed, policy: seen.policy };
-                match cutover.decide(&promotion, asked_at, &source) {
+                match cutover.decide(&promotion, asked_at, &source).and_then(|it| self.await_members(cutover, it)) {
                     Ok(change) => round.push(self.propose(seen, change)),
                     Err(why) => {
                         let text = format!("the promotion waits: {why}");

@@ -1,11 +1,12 @@
 //! Decides when a standby cluster may be promoted: its source writes no more, and the head has the source's last record.
 
 use crate::assessments::following::{Replaying, following_end};
+use crate::assessments::health;
 use crate::observed::Observed;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, Promotion, SourceChange};
+use pgstead_types::record::{ClusterRecord, FollowingEnd, MemberRecord, Promotion, SourceChange};
 use pgstead_types::source_facts::{HostState, HostStates};
-use pgstead_types::{Bytes, Position, Timeline};
+use pgstead_types::{Bytes, Position, Tick, Timeline};
 
 /// With more WAL left to replay, the pause would last many seconds.
 const BACKLOG_MAX: Bytes = Bytes(256 << 20);
@@ -161,6 +162,22 @@ impl<'a> Cutover<'a> {
                 Timeline(end.last_timeline.max(end.position.timeline).0.saturating_add(TIMELINES_SKIPPED));
         }
         Ok(SourceChange::Promote { revision: self.cluster.revision, end, seal })
+    }
+
+    /// A member that `end` would have copied, although it may report its WAL in a moment, as after a restart of its daemon or a change of
+    /// controller. Clients cannot write meanwhile, so the wait is short. `ready_since` is when the promotion first lacked nothing else.
+    pub fn returning_member(&self, end: &FollowingEnd, ready_since: Tick) -> Option<&'a str> {
+        let Self { cluster, observed, policy } = *self;
+        let is_recent = |at: Tick| observed.now.since(at) < policy.report_patience;
+        let may_return = |member: &&MemberRecord| match observed.fresh(cluster, member.id, policy) {
+            Some(_) => {
+                health::is_healthy(cluster, observed, policy, member.id)
+                    && Replaying::of(cluster, observed, policy, member.id).is_none()
+            }
+            None => is_recent(observed.nodes.get(&member.node).map_or(observed.elected, |seen| seen.reported_at)),
+        };
+        let mut copied = cluster.members.values().filter(|member| end.rebuild.contains(&member.id));
+        copied.find(may_return).filter(|_| is_recent(ready_since)).map(|member| member.name.as_str())
     }
 
     fn while_writable(&self, promotion: &Promotion, source: &SourceSeen, why: &str) -> Result<SourceChange, String> {

@@ -158,3 +158,26 @@ fn no_order_of_restarts_and_broken_streams_promotes_without_every_commit() {
     }
     assert!(promotions > 0 && visited.len() > 100, "{promotions} promotions in {} states", visited.len());
 }
+
+#[test]
+fn a_member_that_may_return_is_awaited_briefly_instead_of_being_copied() {
+    let awaits = |world: &World, ready_since: Tick| {
+        let Ok(SourceChange::Promote { mut end, .. }) = decide(world, requested_at(0), &[HostState::Stopped]) else {
+            panic!("the source has stopped");
+        };
+        end.rebuild.retain(|id| *id == member("c"));
+        cutover(world).returning_member(&end, ready_since).is_some()
+    };
+    let with_c = || stopped().standby("c", 0);
+    let (now, patience) = (with_c().observed.now, with_c().policy.report_patience);
+
+    let starts = with_c().down("c", None);
+    assert!(awaits(&starts, now));
+    assert!(!awaits(&starts.later(patience), now), "clients wait no longer than this");
+    assert!(awaits(&with_c().gone("c"), now));
+    assert!(!awaits(&with_c().gone("c").later(patience), now + patience), "its host has been away for long");
+    assert!(!awaits(&with_c().lost_data("c"), now));
+    let wal = WalHistory { end: at(2, END), forks: Vec::new() };
+    let follows = with_c().report("c", |report| report.following = Some(FollowingSeen { wal, ..Default::default() }));
+    assert!(!awaits(&follows, now));
+}

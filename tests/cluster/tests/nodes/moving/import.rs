@@ -10,7 +10,7 @@ mod upkeep;
 
 use crate::support::{SOON, session};
 use anyhow::{Context, ensure};
-use pgstead_api::view::{Health, Mode};
+use pgstead_api::view::{ClusterView, Health, Mode};
 use pgstead_cluster_tests::{ForeignPostgres, postgres_bin, run as run_program};
 use pgstead_types::Tick;
 use steps::{bed, contents, fill, import, kept_everything, refused, run, source_says, writers};
@@ -77,6 +77,32 @@ async fn an_import_takes_over_with_every_commit_and_watches_its_former_source() 
     source_says(&bed, &source, "SELECT count(*) FROM pg_replication_slots", "0").await?;
     run(&bed, "cluster import app --finish").await?;
     ensure!(bed.client()?.cluster("app").await?.imported.is_none());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_promotion_copies_no_member_whose_daemon_restarts() -> anyhow::Result<()> {
+    let (mut bed, source) = (bed(3).await?, ForeignPostgres::start().await?);
+    import(&bed, &source, &source.uri("app"), "").await?;
+    steps::caught_up(&bed, &source).await?;
+    steps::request_promotion(&bed).await?;
+    let (view, nodes) = (bed.client()?.cluster("app").await?, bed.client()?.nodes().await?);
+    let is_controller = |name: &str| nodes.iter().any(|node| node.controller && node.name == name);
+    let standby = view.members.iter().find(|member| member.upstream.is_some() && !is_controller(&member.node.name));
+    let name = &standby.context("no standby")?.node.name;
+    let node = bed.nodes().iter().find(|node| node.name == *name).context("no node")?.number;
+
+    bed.kill_daemon(node)?;
+    source.stop("fast").await?;
+    let has_decided = |view: &ClusterView| {
+        view.standby.is_none() || view.findings.iter().any(|found| found.message.contains("would need a full copy"))
+    };
+    steps::wait_until(&bed, "the promotion misses the member", has_decided).await?;
+    bed.start_daemon(node)?;
+
+    bed.leader_node("app").await?;
+    let view = bed.wait_healthy("app", SOON).await?;
+    ensure!(view.members.iter().all(|member| member.incarnation == 1), "a member was copied: {:?}", view.members);
     Ok(())
 }
 

@@ -75,7 +75,7 @@ mod slow {
         of_both.all_write_again(Tick::now(), SOON).await?;
         let view = bed.wait_healthy("app", SOON).await?;
         ensure!(view.members.len() == 3 && view.imported.is_none(), "{view:?}");
-        ensure!(old.inodes_of_members().await? == inodes, "a member was copied");
+        ensure!(old.inodes_of_members().await? == inodes, "a member was copied: {}", bed.describe().await);
         ensure!(old.target().connect().await.is_err(), "an old server takes writes");
 
         old.is_killed(1, &["--undo", "--yes"], "taken_back").await?;
