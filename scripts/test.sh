@@ -23,8 +23,11 @@ cargo_options=(--workspace ${CI:+--locked})
 chosen=(--profile "$tier" ${2:+--filterset "$2"})
 # Tests with real processes wait more than they compute.
 threads=$((2 * $(nproc)))
+# The unit tests of the daemon take as long to build as the daemon, so a tier that has only real nodes leaves them out.
+targets=(--tests)
 case "$tier" in
-quick | postgres | wide | slow) ;;
+quick | postgres | slow) ;;
+wide) targets=(--test nodes) ;;
 long) chosen+=(--run-ignored only) ;;
 isolated) export PGSTEAD_TEST_RUNTIME=container ;;
 microvm)
@@ -43,9 +46,9 @@ fi
 
 # The tests of real nodes run this very binary; no test target depends on it by itself. All in one build: the tests want more
 # features of some libraries, and apart, whatever uses those would be built twice.
-cargo build "${cargo_options[@]}" --bin pgstead --tests
+cargo build "${cargo_options[@]}" --bin pgstead "${targets[@]}"
 build=$SECONDS
-[ "$lists" = no ] || exec cargo nextest list "${cargo_options[@]}" --tests "${chosen[@]}" --message-format json
+[ "$lists" = no ] || exec cargo nextest list "${cargo_options[@]}" "${targets[@]}" "${chosen[@]}" --message-format json
 
 # The tests get temporary directories of their own, with short names for the sake of socket paths. They are removed in the end.
 # A file that a test has left there is named, and fails the tiers quick and postgres.
@@ -92,6 +95,6 @@ rm -f "$junit"
 # On a terminal, each test is named when it has passed.
 shown=fail
 [ ! -t 1 ] || shown=pass
-cargo nextest run "${cargo_options[@]}" --tests "${chosen[@]}" --test-threads "$threads" --status-level "$shown" 2>&1 |
+cargo nextest run "${cargo_options[@]}" "${targets[@]}" "${chosen[@]}" --test-threads "$threads" --status-level "$shown" 2>&1 |
     scripts/time-table.sh "$junit" "$build" "the build" $((SECONDS - build)) "documentation tests" || exit
 exit "$docs"
