@@ -1,6 +1,8 @@
 """What has passed and failed on this machine, and on which commit. It is one JSON file."""
 
+import fcntl
 import json
+import os
 import time
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -18,6 +20,17 @@ class Entry:
     failed_with_seed: int | None = None
 
 
+def lock(path: Path) -> None:
+    """Holds the history until this process ends. A second run would overwrite its results, and the runner's reports."""
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        fcntl.flock(os.open(f"{path}.lock", os.O_CREAT | os.O_WRONLY, 0o644), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise SystemExit(f"rotation: another run uses {path}; wait until it has ended") from None
+    except OSError as error:
+        raise SystemExit(f"rotation: {error}; set PGSTEAD_TEST_HISTORY to a file that you can write") from error
+
+
 class History:
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -26,7 +39,7 @@ class History:
             # The commit of the last run that chose tests.
             self.commit: str = stored["commit"]
             self.entries = {name: Entry(**entry) for name, entry in stored["parts"].items()}
-        except (ValueError, KeyError, TypeError, AttributeError) as error:
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise SystemExit(f"rotation: {path} is no history of tests ({error}); remove it to begin anew") from error
 
     def of(self, part: Part) -> Entry:

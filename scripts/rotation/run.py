@@ -20,7 +20,8 @@ def say(text: str) -> None:
 def read_report(path: Path) -> dict[str, float | None]:
     """The seconds of each test that has passed, and None for each that has failed."""
     if not path.exists():
-        return {}
+        # Otherwise every test would count as failed, and later runs would repeat them all beyond their budget.
+        raise SystemExit("rotation: the runner has ended without a report, see above; the batch is not in the history")
     return {
         f"{case.attrib['classname']} {case.attrib['name']}": (
             None if any(child.tag in ("failure", "error", "skipped") for child in case) else float(case.attrib["time"])

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import subprocess
 import sys
 import tempfile
 import unittest
@@ -12,7 +13,8 @@ CHECKOUT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(CHECKOUT / "scripts/rotation"))
 
 from choice import near, next_batch, oldest_first  # noqa: E402
-from history import Entry, History  # noqa: E402
+from history import Entry, History, lock  # noqa: E402
+from main import find_changes, name_commit, parse_minutes  # noqa: E402
 from parts import Part, list_tests  # noqa: E402
 from run import Run  # noqa: E402
 
@@ -116,8 +118,58 @@ class Commands(InFolder):
             with self.assertRaisesRegex(SystemExit, "history.json is no history"):
                 self.history()
 
+    def test_a_second_run_on_one_history_is_refused(self):
+        lock(Path("new/history.json"))
+        lock(Path("new/other.json"))
+        with self.assertRaisesRegex(SystemExit, "another run uses new/history.json"):
+            lock(Path("new/history.json"))
+
+    def test_a_budget_is_a_positive_number(self):
+        self.assertEqual(parse_minutes("2.5"), 2.5)
+        for text in ("0", "-1", "nan", "inf", "abc", ""):
+            with self.assertRaisesRegex(SystemExit, "BUDGET_MINUTES"):
+                parse_minutes(text)
+
+
+class Changes(InFolder):
+    def test_untracked_files_and_both_names_of_a_moved_file_are_changes(self):
+        Path("old.rs").write_text("fn old() {}")
+        commit = "git -c user.name=test -c user.email=test@localhost commit -qm first"
+        subprocess.run(f"git init -q && git add . && {commit}", shell=True, check=True)
+        first = name_commit()
+        self.assertNotIn("+", first)
+        subprocess.run(["git", "mv", "old.rs", "moved.rs"], check=True)
+        Path("new.rs").write_text("one")
+        before = name_commit()
+        Path("new.rs").write_text("two")
+        self.assertNotEqual(name_commit(), before)
+        self.assertEqual(find_changes(first), ["moved.rs", "old.rs", "new.rs"])
+
+
+class Leftovers(InFolder):
+    def test_only_the_processes_of_the_run_are_ended_even_in_other_sessions(self):
+        def start(directory, *arguments):
+            env = {**os.environ, "TMPDIR": directory}
+            command = ["sh", "-c", "read -r line; echo $line", *arguments]
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+            return self.enterContext(subprocess.Popen(command, env=env, start_new_session=True, **pipes))
+
+        own, other = start(os.getcwd()), start(os.getcwd() + "-other")
+        guard = start("/tmp", "guard", "--run-dir", os.getcwd() + "/run")
+        subprocess.run([CHECKOUT / "scripts/end-leftovers.sh", os.getcwd()], check=True)
+        self.assertEqual([own.wait(timeout=60), guard.wait(timeout=60)], [-9, -9])
+        self.assertEqual(other.communicate(b"alive")[0], b"alive\n")
+
 
 class Tests(InFolder):
+    def test_a_runner_that_ends_without_a_report_fails_no_test(self):
+        Path("scripts").mkdir()
+        for name in ("setup.sh", "test.sh"):
+            Path("scripts", name).symlink_to("/bin/false")
+        with self.assertRaisesRegex(SystemExit, "without a report"):
+            self.choose([wide("a::0")], 600)
+        self.assertEqual(self.history().entries, {})
+
     def test_only_the_failed_test_of_a_batch_stays_and_leftovers_fail_a_batch(self):
         for name, text in CRATE.items():
             Path(name).parent.mkdir(exist_ok=True)
