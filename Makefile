@@ -35,14 +35,14 @@ demo: ## Three nodes on this machine, the loss of the leader's, and a dropped ta
 .PHONY: test
 test: ## Run the unit tests, the simulation, and the main job on real Postgres; the last line is the runner's own
 	@scripts/setup.sh build postgres runner
-	@scripts/test.sh quick
+	@scripts/test.sh quick "$$ONLY"
 
-# Some tests of a tier, as a filterset of cargo-nextest: ONLY='test(backups::)'.
-export ONLY ?=
+# Some tests of a tier, by a part of their names or by a filterset of cargo-nextest. A `$` in it is not make's.
+override export ONLY := $(value ONLY)
 .PHONY: test-postgres test-wide test-slow
-test-postgres: ## Run the tests of replication and of the gateway with real Postgres (ONLY='test(name)' for some)
-test-wide: ## Run the other tests with real nodes (ONLY='test(name)' for some)
-test-slow: ## Run the tests in a module `slow`: the virtual machine, Patroni and major upgrades (ONLY='test(name)' for some)
+test-postgres: ## Run the tests of replication and of the gateway with real Postgres (ONLY=name for some)
+test-wide: ## Run the other tests with real nodes (ONLY=name for some)
+test-slow: ## Run the tests in a module `slow`: the virtual machine, Patroni and major upgrades (ONLY=name for some)
 test-postgres test-wide test-slow: test-%:
 	@scripts/setup.sh $*-tier
 	@scripts/test.sh $* "$$ONLY"
@@ -62,7 +62,7 @@ BUDGET_MINUTES ?= 15
 .PHONY: test-some
 test-some: ## Run what failed, what is near the changes, and what passed longest ago, for BUDGET_MINUTES, as root
 	@scripts/setup.sh build postgres runner python
-	@scripts/rotation/main.py some --minutes $(BUDGET_MINUTES)
+	@scripts/rotation/main.py some --minutes="$(BUDGET_MINUTES)"
 
 LONG ?=
 .PHONY: test-images

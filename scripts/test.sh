@@ -4,7 +4,7 @@
 # Usage: scripts/test.sh [--list] TIER [FILTER]
 #   TIER    a profile of .config/nextest.toml, which says what belongs to it:
 #           quick, postgres, wide, slow or long; isolated and microvm repeat some tests with every member in a container or a microVM
-#   FILTER  a filterset of cargo-nextest, such as 'test(backups::)', to run only some of the tier
+#   FILTER  a part of the names of some tests, or a filterset of cargo-nextest, such as 'test(backups::) - test(s3)'
 #   --list  prints the tests as JSON instead
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -20,7 +20,9 @@ lists=no
 [ "${1-}" != --list ] || { lists=yes && shift; }
 tier=${1-}
 cargo_options=(--workspace ${CI:+--locked})
-chosen=(--profile "$tier" ${2:+--filterset "$2"})
+filter=${2-}
+[[ ! $filter =~ ^[[:alnum:]_:]+$ ]] || filter="test($filter)"
+chosen=(--profile "$tier" ${filter:+--filterset "$filter"})
 # Tests with real processes wait more than they compute.
 threads=$((2 * $(nproc)))
 # The unit tests of the daemon take as long to build as the daemon, so a tier that has only real nodes leaves them out.
@@ -60,6 +62,7 @@ make_own() {
 # shellcheck disable=SC2317 # The trap calls it.
 remove_own() {
     local status=$? left
+    env -u TMPDIR scripts/end-leftovers.sh "${own[@]}"
     [ -z "${PGSTEAD_KEEP-}" ] || exit "$status"
     left=$(find "${own[@]}" -mindepth 1 -maxdepth 3)
     rm -rf --one-file-system "${own[@]}"
@@ -70,6 +73,7 @@ remove_own() {
 }
 make_own /tmp
 trap remove_own EXIT
+trap 'exit 130' INT
 export TMPDIR=${own[-1]}
 
 # A Postgres waits for its disk more than for anything else, and these kill processes, whose writes the kernel keeps wherever
@@ -94,7 +98,12 @@ junit=target/nextest/$tier/junit.xml
 rm -f "$junit"
 # On a terminal, each test is named when it has passed.
 shown=fail
+status=0
 [ ! -t 1 ] || shown=pass
 cargo nextest run "${cargo_options[@]}" "${targets[@]}" "${chosen[@]}" --test-threads "$threads" --status-level "$shown" 2>&1 |
-    scripts/time-table.sh "$junit" "$build" "the build" $((SECONDS - build)) "documentation tests" || exit
-exit "$docs"
+    scripts/time-table.sh "$junit" "$build" "the build" $((SECONDS - build)) "documentation tests" || status=$?
+# The runner's status if it has found nothing to run.
+if [ "$status" -eq 4 ]; then
+    echo "test: no test of the tier $tier matches $filter; ARCHITECTURE.md says which tier has which tests" >&2
+fi
+exit $((status ? status : docs))

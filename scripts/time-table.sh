@@ -43,7 +43,7 @@ while [ $# -gt 1 ]; do
     shift 2
 done
 row "$tests" "the tests"
-if [ -e "$junit" ]; then
+if grep -qs "<testcase" "$junit"; then
     # One line per test: seconds, program, name.
     each=$(sed -n 's/.*<testcase name="\([^"]*\)" classname="\([^"]*\)".* time="\([0-9.]*\)".*/\3 \2 \1/p' "$junit")
     echo "By program, each test's time added up:"
