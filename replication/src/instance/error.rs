@@ -3,6 +3,7 @@
 use crate::guard::GuardError;
 use crate::run::RunError;
 use pgstead_types::{Bytes, Epoch, Incarnation, Lsn, Timeline};
+use rustix::io::Errno;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -174,6 +175,10 @@ impl InstanceError {
     /// True if Postgres refused the login because no connection slot is free.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Sql { error, .. } if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS))
+    }
+    /// True if a file system takes no writes until it is mounted again. After an error, ext4 answers with EROFS, and xfs with EIO.
+    pub fn needs_remount(&self) -> bool {
+        matches!(self, Self::File { error, .. } if matches!(Errno::from_io_error(error), Some(Errno::ROFS | Errno::IO)))
     }
     /// True if the server does not listen, or takes no connections yet. Both are so while Postgres starts.
     pub fn may_be_starting(&self) -> bool {

@@ -6,7 +6,8 @@ set -euo pipefail
 . /payload/common.sh
 . /payload/three-hosts.sh
 
-deploy /dev/mapper/flaky 5000
+# Beside the fork, six servers share the emulated processors, and a start takes over ten seconds.
+deploy /dev/mapper/flaky 8000
 
 first=$(leader_node)
 # What it writes last no standby has: it is rewound when it comes back, and what is rewound is kept.
@@ -26,7 +27,7 @@ within 180 bash -c all_well
 within 20 bash -c "pgstead snapshot list --cluster app | grep -q ' rewind '"
 nothing_is_lost "the leader's host died and came back, and what it had alone is in a snapshot"
 
-timeout 300 pgstead cluster fork app twin --members 3 >/dev/null || fail "there is no fork"
+timeout 300 pgstead cluster fork app twin --members 3 >/dev/null 2>/tmp/said || fail "there is no fork: $(cat /tmp/said)"
 has=$(pgstead psql twin -- -qAt -c "SELECT count(*) FROM rows")
 [ "$has" -gt 10 ] || fail "the fork has $has rows"
 within 120 bash -c "pgstead cluster list | tr -s ' ' | grep -q '^twin healthy .* 3/3 '"
@@ -36,6 +37,21 @@ timeout 120 pgstead cluster delete twin --now --yes >/dev/null || fail "the fork
 timeout 120 pgstead cluster update app --volume-size 1400MB >/dev/null || fail "the volumes do not grow"
 goes_on
 nothing_is_lost "forked, and grown under load"
+
+# Without a WAL receiver at the time of the error, the standby's Postgres has nothing to write, and survives it.
+sick=$(echo 1 2 3 | tr ' ' '\n' | grep -v "$(leader_node)" | head -n 1)
+data=$(ls "/var/lib/pgstead-$sick"/volumes/nvme/*/data/pgdata/postmaster.pid)
+device=dm-$(stat -c %Ld "$data")
+postmaster=$(head -n 1 "$data")
+kill -STOP "$postmaster"
+pkill -P "$postmaster" -f walreceiver
+within 20 bash -c "! pgrep -P $postmaster -f 'wal[r]eceiver'"
+echo test >"/sys/fs/ext4/$device/trigger_fs_error"
+kill -CONT "$postmaster"
+within 120 grep -q "checking and remounting it" "/var/log/pgstead-$sick.log"
+grep "stopping Postgres, whose file system" "/var/log/pgstead-$sick.log" || say "the standby's Postgres has ended by itself"
+within 240 bash -c all_well
+nothing_is_lost "a standby's file system had become read-only"
 
 # As much as another cluster's volume could take, on the leader's pool.
 full=$(leader_node)

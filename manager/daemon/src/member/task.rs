@@ -192,7 +192,11 @@ impl MemberTask {
         let source =
             |of| instance_config::upstream(&self.context, cluster, cluster.members.get(&self.member)?, of).ok();
         let restart = self.receiver.needs_restart(&self.instance, (cluster, &seen), source, wake);
-        let restart = restart.then_some(Action::StopCleanly { planned: None });
+        let mut restart = restart.then_some(Action::StopCleanly { planned: None });
+        if self.watch.takes_down_for_remount(&seen) {
+            tracing::warn!(cluster = %cluster.spec.name, member = %self.member, "stopping Postgres, whose file system takes no writes after an error");
+            restart = Some(Action::Fence);
+        }
         let is_idle = action.is_none() && restart.is_none();
         self.removal.take();
         let action = restart.or_else(|| action.filter(|action| self.may_begin(cluster, &seen, action)));

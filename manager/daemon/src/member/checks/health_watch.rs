@@ -104,6 +104,8 @@ struct Storage {
     free: Option<Bytes>,
     failures: u32,
     why: String,
+    /// Whether the last test write found the file system stopped, and Postgres has not been stopped for it since.
+    needs_remount: bool,
 }
 
 impl HealthWatch {
@@ -135,6 +137,13 @@ impl HealthWatch {
     /// The crashes of the old data say nothing about a new copy.
     pub fn note_copy(&mut self) {
         self.starts.clear();
+    }
+
+    /// Whether to kill a standby, so that its file system can be mounted again. Postgres survives there if only its WAL receiver writes.
+    /// A standby that still streams may be acknowledging commits.
+    pub fn takes_down_for_remount(&mut self, seen: &MemberReport) -> bool {
+        let is_cut_off = seen.as_standby().is_some_and(|it| !it.receiver.is_some_and(|receiver| receiver.streaming));
+        is_cut_off && self.storage.take_remount()
     }
 
     /// Returns the troubles, which the agent reads. Queries and writes run in the background. `source` gives the address and credentials for connecting to an upstream.
@@ -293,11 +302,21 @@ fn lacks_checkpoint(log: &str) -> bool {
 }
 
 impl Storage {
+    fn note(&mut self, outcome: Result<Bytes, InstanceError>) {
+        self.needs_remount = outcome.as_ref().is_err_and(InstanceError::needs_remount);
+        match outcome {
+            Ok(free) => (self.failures, self.free) = (0, Some(free)),
+            Err(error) => (self.failures, self.why) = (self.failures + 1, crate::error_chain::chain(&error)),
+        }
+    }
+
+    fn take_remount(&mut self) -> bool {
+        self.failures >= STORAGE_FAILURES && std::mem::take(&mut self.needs_remount)
+    }
+
     fn look(&mut self, instance: &Arc<AnyInstance>) -> Option<Trouble> {
-        match self.check.take() {
-            Some(Ok(free)) => (self.failures, self.free) = (0, Some(free)),
-            Some(Err(error)) => (self.failures, self.why) = (self.failures + 1, crate::error_chain::chain(&error)),
-            None => {}
+        if let Some(outcome) = self.check.take() {
+            self.note(outcome);
         }
         if self.check.is_due(STORAGE_EVERY) {
             let instance = instance.clone();
@@ -329,6 +348,22 @@ mod tests {
         };
         assert!(is_starved(true, 0));
         assert!(!is_starved(false, 0) && !is_starved(true, 12));
+    }
+
+    #[test]
+    fn only_a_file_system_that_stays_stopped_is_remounted() {
+        use rustix::io::Errno;
+        let remounts = |errors: &[Errno]| {
+            let mut storage = Storage::default();
+            for errno in errors {
+                storage.note(Err(InstanceError::File { doing: "write", path: "probe".into(), error: (*errno).into() }));
+            }
+            [storage.take_remount(), storage.take_remount()]
+        };
+        assert_eq!(remounts(&[Errno::ROFS, Errno::ROFS]), [true, false]);
+        assert_eq!(remounts(&[Errno::NOSPC, Errno::IO]), [true, false]);
+        assert_eq!(remounts(&[Errno::IO]), [false, false]);
+        assert_eq!(remounts(&[Errno::NOSPC, Errno::NOSPC]), [false, false]);
     }
 
     #[test]
