@@ -173,11 +173,13 @@ try-ci: ## Run the steps of the GitHub action, the GitLab template and ci/drill.
 	@scripts/with-docker.sh scripts/try-ci.sh
 
 BODIES ?=
+# As in tests/vm/src/bin/vm.rs.
+VM_RELEASE_SCRIPTS := three-nodes-on-lvm.sh mesh.sh power-cuts.sh
 .PHONY: vm
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@$(BUILD_DEBUG) --quiet --bin vm --bin vm-guest
-	@$(if $(filter all mesh% power%,$(BODIES)),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
+	@$(if $(strip $(foreach name,$(or $(BODIES),all),$(findstring $(name),all $(VM_RELEASE_SCRIPTS)))),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
 	@target/debug/vm $(BODIES)
 
 .PHONY: verify
@@ -208,9 +210,9 @@ bless: ## Rewrite the golden files from what the code does now; commit only a di
 	INSTA_UPDATE=always INSTA_FORCE_PASS=1 PGSTEAD_BLESS=1 scripts/test.sh quick
 	git status --short
 
-# With BUILD=debug, the benchmarks use the build of `make test`.
+# With BUILD=debug, the benchmarks use the build of `make test`. With BUILD=dist, they use that of the packages.
 BUILD ?= release
-BUILD_BENCH = $(if $(filter debug,$(BUILD)),$(BUILD_DEBUG) --bin bench,cargo build $(LOCKED) --release -p pgstead -p pgstead-bench)
+BUILD_BENCH = $(if $(filter debug,$(BUILD)),$(BUILD_DEBUG) --bin bench,cargo build $(LOCKED) --profile $(BUILD) -p pgstead -p pgstead-bench)
 BENCH = target/$(BUILD)/bench
 # Another pgstead binary that `bench-failover`, `bench-gateway`, `bench-logins` and `bench-scale PARTS=idle` measure in turn with this build.
 BESIDE ?=

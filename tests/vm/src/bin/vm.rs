@@ -32,8 +32,9 @@ const SCRIPTS: [(&str, usize, u64); 13] = [
     (UPGRADE, 2, 8),
 ];
 const POWER_CUTS: &str = "power-cuts.sh";
-/// It runs the release build, like `POWER_CUTS`. Three debug daemons fill two emulated processors, so that WAL receivers time out without any fault.
 const MESH: &str = "mesh.sh";
+/// These scripts run the release build. Three debug daemons fill two emulated processors, so that leases end without any fault.
+const WITH_RELEASE_BUILD: [&str; 3] = [FIRST, MESH, POWER_CUTS];
 const UPGRADE: &str = "major-upgrade.sh";
 /// The files that only that script needs, each with its directory in the repository.
 const FOR_UPGRADE: [(&str, &str); 4] = [
@@ -104,7 +105,7 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
             programs: [
                 (
                     "pgstead",
-                    own.with_file_name(if [MESH, POWER_CUTS].contains(&script) {
+                    own.with_file_name(if WITH_RELEASE_BUILD.contains(&script) {
                         "../release/pgstead"
                     } else {
                         "pgstead"
