@@ -141,7 +141,7 @@ try-reboot: ## Reboot the leader's host under a writer, with systemd in namespac
 	@$(BUILD_DEBUG)
 	@scripts/try-reboot.sh
 
-# These five use a release build, or the binary that PGSTEAD_BIN names.
+# These five use a build of the profile dist, or the binary that PGSTEAD_BIN names.
 .PHONY: package
 package: ## Build the Debian package, the RPM and an archive with the binary into target/package, and their symbols
 	@scripts/setup.sh package

@@ -10,8 +10,8 @@ RUN [ -n "$BINARY" ] || { apt-get update && apt-get install -y --no-install-reco
 WORKDIR /src
 COPY . .
 RUN if [ -n "$BINARY" ]; then install "$BINARY" /pgstead; else \
-        cargo build --release --locked -p pgstead && \
-        install --strip target/release/pgstead /pgstead && rm -r target; \
+        cargo build --profile dist --locked -p pgstead && \
+        install --strip target/dist/pgstead /pgstead && rm -r target; \
     fi
 
 FROM ${BASE}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the three images of compose.yaml without a registry, from PGSTEAD_BIN or from a release build on this machine.
+# Builds the three images of compose.yaml without a registry, from PGSTEAD_BIN or from a build on this machine.
 set -euo pipefail
 here=$(dirname "$0")
 project=${COMPOSE_PROJECT_NAME:-pgstead}

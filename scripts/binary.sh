@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the absolute path of the pgstead binary to use: PGSTEAD_BIN, or else a release build of this checkout.
+# Prints the absolute path of the pgstead binary to use: PGSTEAD_BIN, or else this checkout, built as for a package.
 set -euo pipefail
 
 if [ -n "${PGSTEAD_BIN-}" ]; then
@@ -12,5 +12,5 @@ fi
 
 cd "$(dirname "$0")/.."
 scripts/setup.sh build >&2
-PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --release ${CI:+--locked} -p pgstead >&2
-realpath -- "${CARGO_TARGET_DIR:-target}/release/pgstead"
+PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --profile dist ${CI:+--locked} -p pgstead >&2
+realpath -- "${CARGO_TARGET_DIR:-target}/dist/pgstead"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a Debian package, an RPM and an archive into target/package, and prints their paths in this order. It needs no root.
 # A Debian package and an archive with the symbols of the binary follow.
-# The binary is PGSTEAD_BIN or a release build. COMPRESSION_LEVEL=1 saves time in a trial.
+# The binary is PGSTEAD_BIN or a build of the profile dist. COMPRESSION_LEVEL=1 saves time in a trial.
 set -euo pipefail
 binary=$("$(dirname "$0")/binary.sh")
 cd "$(dirname "$0")/.."
@@ -23,9 +23,9 @@ else
 fi
 
 # 3 % above the sizes in docs/reference/measurements.md. Raise them only for a feature that is worth it.
-binary_bytes_max=69900000
+binary_bytes_max=59300000
 package_bytes_max=20600000
-# The limits were measured for the release build on amd64. PGSTEAD_BIN may name any build, such as an earlier release.
+# The limits were measured for the profile dist on amd64. PGSTEAD_BIN may name any build, such as an earlier release.
 check_size() {
     local bytes
     bytes=$(stat --format=%s "$2")
