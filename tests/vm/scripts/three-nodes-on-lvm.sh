@@ -38,18 +38,14 @@ timeout 120 pgstead cluster update app --volume-size 1400MB >/dev/null || fail "
 goes_on
 nothing_is_lost "forked, and grown under load"
 
-# Without a WAL receiver at the time of the error, the standby's Postgres has nothing to write, and survives it.
-sick=$(echo 1 2 3 | tr ' ' '\n' | grep -v "$(leader_node)" | head -n 1)
-data=$(ls "/var/lib/pgstead-$sick"/volumes/nvme/*/data/pgdata/postmaster.pid)
-device=dm-$(stat -c %Ld "$data")
-postmaster=$(head -n 1 "$data")
-kill -STOP "$postmaster"
-pkill -P "$postmaster" -f walreceiver
-within 20 bash -c "! pgrep -P $postmaster -f 'wal[r]eceiver'"
-echo test >"/sys/fs/ext4/$device/trigger_fs_error"
-kill -CONT "$postmaster"
+# A standby that gets no WAL has nothing to write, so its Postgres survives an error of its file system.
+sick=$(echo 1 2 3 | tr ' ' '\n' | grep -v "$(leader_node)" | tail -n 1)
+ip link set "v$sick" down
+goes_on
+echo test >"/sys/fs/ext4/dm-$(stat -c %Ld "/var/lib/pgstead-$sick"/volumes/nvme/*/data/pgdata)/trigger_fs_error"
 within 120 grep -q "checking and remounting it" "/var/log/pgstead-$sick.log"
 grep "stopping Postgres, whose file system" "/var/log/pgstead-$sick.log" || say "the standby's Postgres has ended by itself"
+ip link set "v$sick" up
 within 240 bash -c all_well
 nothing_is_lost "a standby's file system had become read-only"
 
