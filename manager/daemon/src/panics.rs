@@ -1,5 +1,5 @@
-//! Each pgstead process logs a backtrace when its Rust code panics. This has nothing to do with the log level `PANIC` of Postgres.
-//! Setting `RUST_BACKTRACE` instead would make the process capture a backtrace for every ordinary error too.
+//! When pgstead's own code fails an assertion (a Rust panic), that process logs its call stack, as Postgres does for `backtrace_functions`.
+//! pgstead does not set `RUST_BACKTRACE` for this, because the process would then record a call stack for every ordinary error too.
 
 use std::backtrace::Backtrace;
 
