@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(50);
+/// Far above the OIDs that `CREATE COLLATION` takes in a new cluster.
+const UNUSED_OID: usize = 1 << 30;
 
 /// Its directory holds the source's password, and is removed when this is dropped.
 pub struct NodeTrial {
@@ -75,8 +77,8 @@ impl NodeTrial {
     }
 }
 
-/// Lines for single-user mode. They give a libc collation its locale in the catalog, because `CREATE COLLATION` refuses locales of other
-/// encodings.
+/// Lines for single-user mode. They insert a libc collation into the catalog, because `CREATE COLLATION` refuses locales of other encodings.
+/// The row must have its locale from the start: a backend keeps the first locale that it has seen for a collation's OID.
 fn version_query(number: usize, used: &CollationVersion) -> String {
     let [locale, rules] = [&used.locale, &used.rules].map(|text| quote_literal(&text.replace(char::is_control, " ")));
     let name = format!("c{number}");
@@ -84,7 +86,9 @@ fn version_query(number: usize, used: &CollationVersion) -> String {
         (true, true) => format!("CREATE COLLATION {name} (provider = icu, locale = {locale})"),
         (true, false) => format!("CREATE COLLATION {name} (provider = icu, locale = {locale}, rules = {rules})"),
         (false, _) => format!(
-            "CREATE COLLATION {name} (locale = 'C'); UPDATE pg_collation SET collcollate = {locale}, collctype = {locale} WHERE collname = '{name}'"
+            "INSERT INTO pg_collation SELECT (jsonb_populate_record(c, jsonb_build_object('oid', {}, 'collname', '{name}', \
+             'collcollate', {locale}, 'collctype', {locale}))).* FROM pg_collation c WHERE collname = 'C'",
+            UNUSED_OID + number
         ),
     };
     let order = hash_of_order(&name, used.order.as_ref().is_some_and(|order| order.has_unicode));

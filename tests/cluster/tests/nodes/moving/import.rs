@@ -1,6 +1,7 @@
 //! Physical imports from a plain Postgres, under write load.
 
 mod adoption;
+mod collations;
 mod faults;
 mod patroni;
 mod steps;
@@ -11,7 +12,7 @@ mod upkeep;
 use crate::support::{SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{ClusterView, Health, Mode};
-use pgstead_cluster_tests::{ForeignPostgres, postgres_bin, run as run_program};
+use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
 use pgstead_types::Tick;
 use steps::{bed, contents, fill, import, kept_everything, refused, run, source_says, writers};
 
@@ -104,21 +105,6 @@ async fn a_promotion_copies_no_member_whose_daemon_restarts() -> anyhow::Result<
     let view = bed.wait_healthy("app", SOON).await?;
     ensure!(view.members.iter().all(|member| member.incarnation == 1), "a member was copied: {:?}", view.members);
     Ok(())
-}
-
-/// As with musl, the source sorts a locale in its own way, and records no version for it.
-#[tokio::test]
-async fn a_source_that_sorts_differently_is_refused() -> anyhow::Result<()> {
-    let (bed, source) = (bed(1).await?, ForeignPostgres::without_data(&postgres_bin()?).await?);
-    let locale = source.folder().join("C.UTF-8").display().to_string();
-    run_program("localedef".as_ref(), &["-i", "en_US", "-f", "UTF-8", &locale], &[]).await?.output()?;
-    let source = source.with_locales().fill(&[], "").await?;
-    assert_eq!(source.sql("app", "SELECT 'a' < 'B', datcollversion FROM pg_database LIMIT 1").await?, "t");
-    let import = format!(
-        "cluster import app --members 1 --allow-superuser admin --from-file {}",
-        source.address_file(&source.uri("app"))?
-    );
-    refused(&bed, &import, &["C.UTF-8 sorts differently"]).await
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ impl Move {
     async fn start(source_bin: &Path, versions: &[Pinned]) -> anyhow::Result<Self> {
         let (bed, source) =
             (bed(1, versions).await?, ForeignPostgres::start_with(source_bin, &[], "wal_level = logical").await?);
-        source.sql("app", include_str!("every_kind.sql")).await?;
+        source.sql("app", pgstead_cluster_tests::fixtures::awkward::EVERY_KIND).await?;
         session(&source.target("app", "app")).await?.batch_execute(ORDERS).await?;
         run(&bed, &format!("{} --allow-superuser admin", import_as("admin", &source, 1)?)).await?;
         Ok(Self { bed, source, bin: versions.last().map_or_else(postgres_bin, |version| version.bin())? })
