@@ -21,7 +21,7 @@ pub struct Promoting {
     wait: Duration,
     /// The promotion and the source's shutdown checkpoint from before the source was asked.
     asked: Option<(Promotion, Option<Position>)>,
-    /// Since when the source and the head have allowed the promotion.
+    /// Since when the source and the head have allowed the promotion without a break.
     ready_since: Option<Tick>,
 }
 
@@ -30,11 +30,19 @@ impl Promoting {
         Self { cluster, before: None, wait: Duration::ZERO, asked: None, ready_since: None }
     }
 
-    fn await_members(&mut self, cutover: Cutover<'_>, change: SourceChange) -> Result<SourceChange, String> {
-        let SourceChange::Promote { end, .. } = &change else { return Ok(change) };
-        match cutover.returning_member(end, *self.ready_since.get_or_insert(cutover.observed.now)) {
-            Some(member) => Err(format!("{member} has not reported its WAL yet, and would need a full copy")),
-            None => Ok(change),
+    fn await_members(
+        &mut self,
+        cutover: Cutover<'_>,
+        decided: Result<SourceChange, String>,
+    ) -> Result<SourceChange, String> {
+        let since = self.ready_since.take().unwrap_or(cutover.observed.now);
+        let Ok(SourceChange::Promote { end, .. }) = &decided else { return decided };
+        self.ready_since = Some(since);
+        match cutover.returning_member(end, since) {
+            Some(member) => Err(format!(
+                "{member} has not reported its WAL yet, and would need a full copy; this wait ends by itself within seconds"
+            )),
+            None => decided,
         }
     }
 
@@ -68,7 +76,7 @@ impl Decider for Promoting {
             (Job::AskSource(cluster), Ok(Answer::Source(source)), Some((promotion, asked_at))) => {
                 // The decision names the revision from before the questions, so the record refuses it if the source's address has changed.
                 let cutover = Cutover { cluster: &cluster, observed: seen.observed, policy: seen.policy };
-                match cutover.decide(&promotion, asked_at, &source).and_then(|it| self.await_members(cutover, it)) {
+                match self.await_members(cutover, cutover.decide(&promotion, asked_at, &source)) {
                     Ok(change) => round.push(self.propose(seen, change)),
                     Err(why) => {
                         let text = format!("the promotion waits: {why}");
