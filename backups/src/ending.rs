@@ -5,6 +5,7 @@ use crate::repository::{Archive, json};
 use crate::wal::chain::Chain;
 use crate::wal::piece::Alive;
 use pgstead_types::backups::Moment;
+use pgstead_types::majors::ControlFile;
 use pgstead_types::{Bytes, ClusterId, Epoch, Lsn, Position, Timeline};
 use serde::{Deserialize, Serialize};
 
@@ -63,9 +64,10 @@ impl Archive {
     }
 }
 
-/// The end of the checkpoint record that starts at `start`. From Postgres 15 to 18 it takes 120 bytes, and may enclose a page header.
+/// The end of the checkpoint record that starts at `start`. It may enclose a page header.
 pub fn checkpoint_end(start: Position, segment_size: Bytes) -> Position {
-    let (end, next_page) = (start.lsn.0 + 120, start.lsn.0.next_multiple_of(8192));
+    let length = ControlFile::CHECKPOINT_RECORD_BYTES.next_multiple_of(8) as u64;
+    let (end, next_page) = (start.lsn.0 + length, start.lsn.0.next_multiple_of(8192));
     let header = if next_page.is_multiple_of(segment_size.0) { 40 } else { 24 };
     Position { lsn: Lsn(if end > next_page { end + header } else { end }), ..start }
 }

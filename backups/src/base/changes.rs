@@ -11,6 +11,7 @@ use crate::wal::piece::Span;
 use crate::wal::records::Records;
 use crate::wal::touched::{self, Relation, Touched};
 use crate::work::{Progress, each};
+use pgstead_types::majors;
 use pgstead_types::{Bytes, Lsn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -18,8 +19,6 @@ use std::sync::{Mutex, PoisonError};
 const BLOCKS_PER_EXTENT: u64 = (EXTENT / PAGE) as u64;
 /// Reading more WAL than the database has data would spare nothing. So much is read in any case: it is mostly the empty ends of segments.
 const WAL_ALWAYS_READ: Bytes = Bytes(256 << 20);
-/// `touched` was compared with the sources of these versions. With others, every page is read.
-const KNOWN_MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
 
 #[derive(Default)]
 pub struct Changes {
@@ -42,8 +41,9 @@ impl Changes {
         progress: &Progress,
     ) -> Result<Option<Self>> {
         let size = upto.bytes_since(parent.start);
+        // `touched` knows only the WAL of these versions. With others, every page is read.
         let is_of_use =
-            KNOWN_MAJORS.contains(&parent.postgres_major) && size <= parent.contents.size.max(WAL_ALWAYS_READ);
+            majors::KNOWN.contains(&parent.postgres_major) && size <= parent.contents.size.max(WAL_ALWAYS_READ);
         match is_of_use && catalog.wal_for(parent, upto).is_some() {
             true => Self::between(archive, catalog, parent.start, upto, progress),
             false => Ok(None),

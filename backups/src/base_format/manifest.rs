@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::repository::{Archive, json};
 use crate::seal::base64_text;
 use crate::wal::touched::Relation;
+use pgstead_types::Processor;
 use pgstead_types::backups::Moment;
 use pgstead_types::{BackupId, Bytes, Lsn, MemberId, Position};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ pub struct Manifest {
     /// No restore stops before this: until here the files are not consistent.
     pub end: Position,
     pub postgres_major: u16,
+    #[serde(default, skip_serializing_if = "Processor::is_default")]
+    pub processor: Processor,
     /// The cluster's spec. It stays JSON, so that a field of a later build cannot make the backup unreadable.
     pub spec: serde_json::Value,
     /// The files `backup_label` and `global/pg_control`.

@@ -5,6 +5,7 @@
 use crate::wal::extract::{CATALOGS, PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE};
 use crate::wal::layout::{Relation, number_at};
 use pgstead_types::Lsn;
+use pgstead_types::majors;
 use std::collections::BTreeMap;
 
 /// Objects with lower OIDs come from `initdb`.
@@ -55,7 +56,7 @@ impl Row {
             return Some((Key { owner: number_at(data, 4)?, ..key }, Self::default()));
         }
         let name = String::from_utf8_lossy(data.get(4..68)?.split(|byte| *byte == 0).next()?).into_owned();
-        let added = if major >= 18 { 4 } else { 0 };
+        let added = if majors::RELALLFROZEN.is_in(major) { 4 } else { 0 };
         let row = match catalog {
             PG_CLASS => Self {
                 name,

@@ -19,10 +19,9 @@ use crate::wal::layout::{
 use crate::wal::records::POSTGRES_EPOCH_US;
 use pgstead_types::Lsn;
 use pgstead_types::backups::Moment;
+use pgstead_types::majors;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The versions whose layouts are known.
-const MAJORS: std::ops::RangeInclusive<u16> = 15..=18;
 /// Each may find the file of `pg_database`, then of a `pg_class`, then of the catalogs that it names.
 const REWINDS_MAX: u8 = 4;
 /// Kinds of records of [`DATABASE`].
@@ -90,8 +89,8 @@ impl<'a> Replay<'a> {
     /// `start` is one of [`Catalog::starts`].
     pub fn begin(archive: &'a Archive, catalog: &Catalog, start: &Manifest) -> Result<Self> {
         let major = start.postgres_major;
-        if !MAJORS.contains(&major) {
-            let (least, most) = MAJORS.into_inner();
+        if !majors::KNOWN.contains(&major) {
+            let (least, most) = majors::KNOWN.into_inner();
             return Err(Error::Refused(format!(
                 "this build cannot search the WAL of Postgres {major}; expected {least} to {most}. Restore with --at"
             )));

@@ -206,6 +206,7 @@ impl World {
             start,
             end: self.send()?,
             postgres_major: 15,
+            processor: Default::default(),
             spec: Default::default(),
             label: "label".into(),
             control: b"control".to_vec(),

@@ -2,6 +2,7 @@
 //!
 //! The layouts are those of Postgres' `xlogrecord.h`, `rmgrlist.h` and `xact.h`, from version 15 to 18.
 
+use pgstead_types::majors;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -239,7 +240,7 @@ impl<'a> Outcome<'a> {
     pub fn prepared_xid(&self, major: u16) -> Option<u32> {
         let mut rest = self.rest;
         if self.parts & PART_STATISTICS != 0 {
-            rest.list(if major >= 18 { 16 } else { 12 })?;
+            rest.list(if majors::WIDE_STATISTICS_ITEMS.is_in(major) { 16 } else { 12 })?;
         }
         if self.changes_catalogs() {
             rest.list(16)?;

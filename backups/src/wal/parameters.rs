@@ -1,6 +1,8 @@
 //! The settings that Postgres copies into its control file and its WAL, because a replay depends on them.
 //!
-//! The layouts are `ControlFileData` in `pg_control.h` and `xl_parameter_change` in `xlog_internal.h`. Versions 15 to 18 agree on them.
+//! The layouts are `ControlFileData` in `pg_control.h` and `xl_parameter_change` in `xlog_internal.h`.
+
+use pgstead_types::majors::ControlFile;
 
 const WAL_LEVEL_LOGICAL: u32 = 2;
 
@@ -15,7 +17,7 @@ pub struct Parameters {
 
 impl Parameters {
     pub fn from_control_file(bytes: &[u8]) -> Option<Self> {
-        Self::read(bytes, 180, 172, 200)
+        Self::read(bytes, ControlFile::LIMITS_AT, ControlFile::WAL_LEVEL_AT, ControlFile::TRACK_COMMIT_TIMESTAMP_AT)
     }
 
     /// From the main data of a `PARAMETER_CHANGE` record.

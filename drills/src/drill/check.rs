@@ -153,6 +153,8 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
             zone: at.zone.clone(),
             // Any version will do, since all hosts have the same.
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

@@ -23,6 +23,7 @@ use pgstead_api::backups::AddRepository;
 use pgstead_api::client::Profile;
 use pgstead_api::view::Role;
 use pgstead_proc::{ProcessId, Stat};
+use pgstead_types::majors;
 use pgstead_types::memory::MemorySize;
 use pgstead_types::{Bytes, FindingCode, MemberId, Secret, Severity, WallTime};
 use serde_json::json;
@@ -159,7 +160,8 @@ impl Throwaway {
             containers::add_image(&self.scratch.binary, &self.profile(), name, archive).await?;
         }
         if drill.has(|action| action == Action::Import) {
-            let newest = api.nodes().await?.iter().flat_map(|node| &node.postgres_majors).max().copied();
+            let installed = api.nodes().await?.into_iter().flat_map(|node| node.postgres_majors);
+            let newest = installed.filter(|major| majors::KNOWN.contains(major)).max();
             let packaged = versions::packaged_bin(drill.spec.postgres.or(newest).unwrap_or_default());
             let (host, bin) = (self.network.address(OWN).to_string(), postgres_bin.last().unwrap_or(&packaged));
             self.source = Some(Source::start(&self.scratch, host, bin, &drill.spec).await?);
@@ -184,7 +186,8 @@ impl Throwaway {
         let mut spec = drill.spec.clone();
         spec.memory_default = spec.memory.is_none().then_some(MEMORY);
         if spec.postgres.is_none() && drill.has(|action| action == Action::Upgrade) {
-            spec.postgres = deployment.api.nodes().await?.into_iter().flat_map(|node| node.postgres_majors).min();
+            let installed = deployment.api.nodes().await?.into_iter().flat_map(|node| node.postgres_majors);
+            spec.postgres = installed.filter(|major| majors::KNOWN.contains(major)).min();
         }
         if drill.has(Action::needs_repository) {
             let (url, recovery_key) = (self.repository().display().to_string(), Secret::new("none".to_string()));

@@ -321,6 +321,9 @@ pub struct JoinRequest {
     pub region: String,
     pub zone: String,
     pub postgres_majors: Vec<u16>,
+    /// An older controller refuses this field, and with it a host whose processor it could not record.
+    #[serde(default, skip_serializing_if = "pgstead_types::Processor::is_default")]
+    pub processor: pgstead_types::Processor,
     pub pools: Vec<String>,
     pub csr_pem: String,
     /// A self-signed CA certificate of the same key, which names the id that the host has chosen. Older builds send none.

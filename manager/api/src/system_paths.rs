@@ -22,6 +22,13 @@ pub fn packaged_postgres() -> Vec<PathBuf> {
     postgres_under(Path::new("/usr"))
 }
 
+/// The share directory and the library directory, if `bin` is the `/usr/bin` of a host with Red Hat's own server.
+pub fn red_hat_directories(bin: &Path) -> Option<(PathBuf, PathBuf)> {
+    let usr = bin.parent()?;
+    let library = usr.join("lib64/pgsql");
+    library.join("plpgsql.so").exists().then(|| (usr.join("share/pgsql"), library))
+}
+
 fn postgres_under(usr: &Path) -> Vec<PathBuf> {
     let entries = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
     let of_pgdg = entries(usr).filter(|entry| entry.file_name().to_string_lossy().starts_with("pgsql-"));
@@ -29,7 +36,7 @@ fn postgres_under(usr: &Path) -> Vec<PathBuf> {
     // A client package makes such a directory too, but only a server has this library.
     let servers = versions.filter(|version| version.join("lib/plpgsql.so").exists());
     let mut found: Vec<PathBuf> = servers.map(|version| version.join("bin")).collect();
-    if usr.join("lib64/pgsql/plpgsql.so").exists() {
+    if red_hat_directories(&usr.join("bin")).is_some() {
         found.push(usr.join("bin"));
     }
     found.sort();

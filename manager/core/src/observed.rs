@@ -331,6 +331,13 @@ impl Observed {
         silent_since.is_some_and(|since| self.now.since(since) < policy.report_patience.max(policy.suspicion))
     }
 
+    /// Whether a node has joined in the last minute, and has not reported yet. Its daemon is probably starting.
+    pub fn awaits_new_node(&self, record: &pgstead_types::record::Record) -> bool {
+        let mut silent =
+            record.nodes.values().filter(|node| !self.nodes.contains_key(&node.id) && !self.ended.contains(&node.id));
+        silent.any(|node| self.wall < node.joined_at.plus(std::time::Duration::from_secs(60)))
+    }
+
     /// The last report of a member, however old. This also works for a departed member.
     pub(crate) fn last(&self, cluster: &ClusterRecord, member: MemberId) -> Option<&MemberReport> {
         self.nodes.get(&cluster.held(member)?.node)?.report_of(cluster, member)

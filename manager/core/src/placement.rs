@@ -52,14 +52,15 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: Placem
     let selection = match request {
         PlacementRequest::New => newest_common(record, facts, spec, wanted),
         PlacementRequest::Fork { major, .. } | PlacementRequest::Restore { major, .. } => {
-            Selection::new(record, facts, spec, request, Some(major)).filled(wanted)
+            Selection::new(record, facts, spec, request, (Some(major), request.processor(record))).filled(wanted)
         }
         PlacementRequest::More { cluster, .. }
         | PlacementRequest::Extra { cluster }
         | PlacementRequest::Replacement { cluster, .. }
         | PlacementRequest::EarlyCopy { cluster, .. }
         | PlacementRequest::Existing { cluster, .. } => {
-            Selection::new(record, facts, spec, request, Some(cluster.postgres_major)).filled(wanted)
+            Selection::new(record, facts, spec, request, (Some(cluster.postgres_major), request.processor(record)))
+                .filled(wanted)
         }
     };
     let (major, short) = (selection.major, selection.short.clone());
@@ -94,14 +95,15 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
 }
 
 /// Places a new cluster with the spec's version of Postgres. Without one, takes the newest version for which the most members find a node.
+/// Among processors that serve equally, it takes the one whose nodes have the best scores.
 fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, wanted: usize) -> Selection<'a> {
-    let with = |major| Selection::new(record, facts, spec, PlacementRequest::New, major).filled(wanted);
-    if let Some(major) = spec.postgres.or(record.image_of(spec).map(|image| image.major)) {
-        return with(Some(major));
-    }
-    let majors = rules::majors(record, facts, spec).into_iter();
-    let best = majors.map(|major| with(Some(major))).max_by_key(|selection| (selection.chosen.len(), selection.major));
-    best.unwrap_or_else(|| Selection::new(record, facts, spec, PlacementRequest::New, None))
+    let with = |platform| Selection::new(record, facts, spec, PlacementRequest::New, platform).filled(wanted);
+    let asked = spec.postgres.or(record.image_of(spec).map(|image| image.major));
+    let best = rules::platforms(record, facts, spec, asked).into_iter().map(with).max_by_key(|selection| {
+        let score: u32 = selection.chosen.iter().map(|judged| u32::from(judged.score)).sum();
+        (selection.chosen.len(), selection.major, score)
+    });
+    best.unwrap_or_else(|| Selection::new(record, facts, spec, PlacementRequest::New, (asked, None)))
 }
 
 /// Moves the node for the first leader to the front: a node that may lead, in the best home region, with the highest priority, that is
@@ -148,7 +150,7 @@ impl<'a> Selection<'a> {
         facts: &Facts,
         spec: &'a ClusterSpec,
         request: PlacementRequest<'a>,
-        major: Option<u16>,
+        platform: rules::Platform<'_>,
     ) -> Self {
         let replaced = request.replaced();
         let (loads, need) = (record.node_loads(), need::Need::of(facts, spec, request));
@@ -159,7 +161,7 @@ impl<'a> Selection<'a> {
         let stays = stays.filter(|member| Some(member.id) != replaced && !is_ignored(member.id));
         let lasting = request.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
         let lasting: BTreeSet<NodeId> = lasting.map(|member| member.node).collect();
-        let rules = rules::Rules::new(record, facts, spec, request, major);
+        let rules = rules::Rules::new(record, facts, spec, request, platform);
         let mut short = BTreeSet::new();
         let judged = |node: &'a NodeRecord| {
             let all = loads.get(&node.id).copied().unwrap_or_default();
@@ -188,7 +190,7 @@ impl<'a> Selection<'a> {
         };
         Self {
             spec,
-            major,
+            major: platform.0,
             forced: request.forced(),
             beside: if let PlacementRequest::Fork { beside, .. } = request { Some(beside) } else { None },
             remaining: record.nodes.values().map(judged).collect(),

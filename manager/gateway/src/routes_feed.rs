@@ -233,7 +233,8 @@ impl RoutesFeed {
         let network = self.shared.routes.borrow().network.clone();
         let taken = state.iter().filter_map(|(address, state)| {
             // A shared address that cannot be bound has a report of its own, and does not make the gateway unhealthy.
-            let why = state.as_ref().err().filter(|_| network.on_shared_host(address).is_none())?;
+            let is_own = network.on_shared_host(address).is_none_or(|at| Some(at.ip()) == network.client_address());
+            let why = state.as_ref().err().filter(|_| is_own)?;
             Some(AddressError { address: address.clone(), why: why.clone() })
         });
         let listening = state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone());

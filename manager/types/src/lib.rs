@@ -17,10 +17,12 @@ pub mod json;
 mod leader_changes;
 pub mod lease;
 pub mod links;
+pub mod majors;
 pub mod network;
 pub mod older_messages;
 pub mod placement;
 pub mod position;
+mod processor;
 pub mod projects;
 pub mod queries;
 pub mod rebalance;
@@ -54,6 +56,7 @@ pub use ids::{
     RepositoryId, SnapshotId, TokenId, VolumeId, WebhookId,
 };
 pub use position::{Bytes, Epoch, Lsn, Position, Timeline};
+pub use processor::Processor;
 pub use report::member_trouble::Trouble;
 pub use report::{sessions, storage};
 pub use secret::Secret;

@@ -88,6 +88,11 @@ pub enum Against {
     NoPostgres {
         major: Option<u16>,
     },
+    /// The cluster's files are written by another kind of processor than the node's.
+    OtherProcessor {
+        has: crate::Processor,
+        needed: crate::Processor,
+    },
     /// The node cannot run the cluster's runtime or image.
     NoRuntime {
         why: String,
@@ -133,6 +138,7 @@ impl Against {
             Self::OutOfService(_) => "out_of_service",
             Self::OtherRegion { .. } => "other_region",
             Self::NoPostgres { .. } => "no_postgres",
+            Self::OtherProcessor { .. } => "other_processor",
             Self::NoRuntime { .. } => "no_runtime",
             Self::HasMember => "has_member",
             Self::HasVolume => "has_volume",
@@ -158,6 +164,9 @@ impl fmt::Display for Against {
             }
             Self::NoPostgres { major: Some(major) } => write!(f, "it has no Postgres {major}"),
             Self::NoPostgres { major: None } => f.write_str("it has no supported version of Postgres"),
+            Self::OtherProcessor { has, needed } => {
+                write!(f, "its processor is {has}, and the cluster's data needs {needed}")
+            }
             Self::NoRuntime { why } => write!(f, "it lacks the cluster's runtime: {why}"),
             Self::HasMember => f.write_str("it has a member of it already"),
             Self::HasVolume => f.write_str("it still holds the volume of a departed member"),

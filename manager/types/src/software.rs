@@ -35,6 +35,9 @@ pub struct SoftwareSeen {
     /// `None` from a node of an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<ContainersSeen>,
+    /// One sentence for each Postgres installation that new clusters do not get.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub passed_over: Vec<String>,
 }
 
 /// A node's report on its ability to run containers.

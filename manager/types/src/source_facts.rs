@@ -7,10 +7,7 @@ use crate::software::{SoftwareUsed, library_key};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The oldest major version that pgstead runs.
-pub const MAJOR_MIN: u16 = 15;
-
-/// Only the first three fields are filled for an older version, or if the user is no superuser.
+/// Only the first three fields are filled for a version that pgstead does not know, or if the user is no superuser.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct SourceFacts {

@@ -3,9 +3,10 @@
 use super::sample_order::hash_of_order;
 use crate::instance::imported_roles::{REPLICATION_ROLES, superusers_query};
 use crate::remote::{Remote, RemoteError};
+use pgstead_types::majors;
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::software::{library_key, locale_key};
-use pgstead_types::source_facts::{CollationVersion, MAJOR_MIN, SampleOrder, SourceFacts};
+use pgstead_types::source_facts::{CollationVersion, SampleOrder, SourceFacts};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -60,7 +61,7 @@ struct InDatabase {
 /// `primary` is a session on the primary of `address`. Each database gets one more session, one after the other.
 pub async fn read_facts(address: &ServerAddress, primary: &Remote) -> Result<SourceFacts, RemoteError> {
     let basics: SourceFacts = read_json(primary, &format!("SELECT json_build_object({BASICS})")).await?;
-    if basics.major < MAJOR_MIN || !basics.is_superuser {
+    if !majors::KNOWN.contains(&basics.major) || !basics.is_superuser {
         return Ok(basics);
     }
     let mut facts: SourceFacts = read_json(primary, &server_query()).await?;

@@ -3,6 +3,7 @@
 use super::error::{Result, obstacle};
 use super::session::Session;
 use pgstead_types::Lsn;
+use pgstead_types::majors;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ impl Session {
     /// Returns the position from which the slot holds changes. Never call it for a running subscription, which would skip changes.
     pub async fn ensure_slot(&self, slot: &str) -> Result<Lsn> {
         let (doing, held) = ("create the slot", format!("pg_replication_slots WHERE slot_name = '{slot}'"));
-        let failover = if self.major >= 17 { ", failover => true" } else { "" };
+        let failover = if majors::SLOT_SYNC.is_in(self.major) { ", failover => true" } else { "" };
         let create = format!(
             "SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput'{failover}) WHERE NOT EXISTS (SELECT FROM {held})"
         );

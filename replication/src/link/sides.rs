@@ -6,6 +6,7 @@ use super::session::Session;
 use super::subscription::NewSubscription;
 use crate::remote::{conninfo, conninfo_word};
 use pgstead_types::links::{Link, Purpose, Side};
+use pgstead_types::majors;
 use pgstead_types::server_address::{ServerAddress, SslMode};
 use pgstead_types::{Secret, Tick};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,11 +108,11 @@ impl Sides {
                 root_cert_pem: None,
                 ..Login::Reader.at(&self.link, &address)
             };
-            more.extend((major >= 13).then(|| "channel_binding=require".to_string()));
+            more.extend(majors::CHANNEL_BINDING.is_in(major).then(|| "channel_binding=require".to_string()));
             // libpq would otherwise use the files in the subscriber's home directory, which belong to other servers.
             more.push("sslcert=/nonexistent/none sslrootcert=/nonexistent/none".to_string());
         }
-        more.extend((major < 14).then(|| "target_session_attrs=read-write".to_string()));
+        more.extend((!majors::TARGET_PRIMARY.is_in(major)).then(|| "target_session_attrs=read-write".to_string()));
         more.extend(address.password.take().map(|password| conninfo_word("password", password.expose())));
         Ok(Secret::new(format!("{} {}", conninfo(&address, Path::new(&self.link.sql_name())), more.join(" "))))
     }

@@ -4,6 +4,7 @@ use super::error::Result;
 use super::logins::Login;
 use super::session::{Session, THIS_DATABASE};
 use crate::remote::quote_literal;
+use pgstead_types::majors;
 use pgstead_types::{Lsn, Secret};
 use std::collections::BTreeSet;
 
@@ -46,7 +47,7 @@ impl Session {
 
     /// On Postgres 15, takes the superuser's rights from the apply worker. Later versions apply as each table's owner.
     pub async fn restrict_applier(&self, name: &str) -> Result<()> {
-        if self.major > 15 {
+        if majors::APPLY_AS_OWNER.is_in(self.major) {
             return Ok(());
         }
         let role = Login::Applier.role(&self.link);
@@ -58,12 +59,10 @@ impl Session {
     }
 
     pub async fn let_applier_write(&self, tables: &BTreeSet<String>) -> Result<()> {
-        match self.major {
-            15 => {
-                self.grant("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", tables, &Login::Applier.role(&self.link)).await
-            }
-            _ => Ok(()),
+        if self.major < majors::OLDEST || majors::APPLY_AS_OWNER.is_in(self.major) {
+            return Ok(());
         }
+        self.grant("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", tables, &Login::Applier.role(&self.link)).await
     }
 
     pub async fn subscribed(&self, name: &str) -> Result<BTreeSet<String>> {

@@ -10,11 +10,10 @@ use super::{checks, suspension};
 use crate::remote::Remote;
 use pgstead_types::Bytes;
 use pgstead_types::links::{DATABASES_MAX, Link, LinkedDatabase};
+use pgstead_types::majors;
 use pgstead_types::server_address::ServerAddress;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Earlier versions have other catalogs, and print floating-point numbers differently.
-const MAJOR_MIN: u16 = 12;
 const WEAKENED_NAMED_MAX: usize = 10;
 const DOING: &str = "examine the source";
 
@@ -43,9 +42,14 @@ pub struct Survey {
 pub async fn survey(address: &ServerAddress, more: &BTreeSet<String>, superusers: &BTreeSet<String>) -> Result<Survey> {
     let first = Session::open(address, "pgstead_link").await?;
     let mut survey = Survey { major: first.major, ..Survey::default() };
-    if first.major < MAJOR_MIN || more.len() >= DATABASES_MAX {
+    if let Err(problem) = majors::check_not_too_new(first.major) {
+        survey.obstacles.push(format!("{problem}; upgrade pgstead"));
+        return Ok(survey);
+    }
+    let oldest = majors::OLDEST_LOGICAL_SOURCE;
+    if first.major < oldest || more.len() >= DATABASES_MAX {
         survey.obstacles.push(format!(
-            "a logical import needs Postgres {MAJOR_MIN} or later, and takes at most {DATABASES_MAX} databases"
+            "a logical import needs Postgres {oldest} or later, and takes at most {DATABASES_MAX} databases"
         ));
         return Ok(survey);
     }
@@ -187,7 +191,7 @@ impl Survey {
             WHERE current_setting('is_superuser') = 'off'
               AND NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'pg_create_subscription' AND pg_has_role(oid, 'USAGE'))";
         self.notes.extend(session.values(DOING, cannot_subscribe).await?);
-        if session.major >= 15 {
+        if majors::PARAMETER_PRIVILEGES.is_in(session.major) {
             let granted =
                 "SELECT format('the privileges on the parameter %s are not imported', parname) FROM pg_parameter_acl";
             self.notes.extend(session.values(DOING, granted).await?);

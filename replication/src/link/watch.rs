@@ -10,6 +10,7 @@ use super::tables::{Choice, linked};
 use super::{checks, sequences, shape, suspension, take_back};
 use crate::remote::quote_literal;
 use pgstead_types::links::{LinkSeen, LinkState, Purpose};
+use pgstead_types::majors;
 use pgstead_types::{Bytes, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -159,9 +160,9 @@ fn number(text: &str) -> u64 {
 }
 
 async fn observe(publisher: &Session, subscriber: &Session, slot: &str, seen: &mut LinkSeen) -> Result<()> {
-    let errors = match subscriber.major {
-        ..15 => "0".to_string(),
-        _ => format!(
+    let errors = match majors::SUBSCRIPTION_STATISTICS.is_in(subscriber.major) {
+        false => "0".to_string(),
+        true => format!(
             "SELECT sum(apply_error_count + sync_error_count) FROM pg_stat_subscription_stats WHERE subname = '{slot}'"
         ),
     };

@@ -44,6 +44,13 @@ fn container(launcher: &Path) -> Container {
     Container { launcher: launcher.to_path_buf(), installations: vec![newer], image: None, has_kvm: false }
 }
 
+/// The oldest known Postgres that Debian's packages have installed, and its `bin` directory.
+fn packaged_postgres() -> (u16, PathBuf) {
+    let mut all =
+        pgstead_types::majors::KNOWN.map(|major| (major, PathBuf::from(format!("/usr/lib/postgresql/{major}/bin"))));
+    all.find(|(_, bin)| bin.join("postgres").exists()).expect("Postgres is missing; run scripts/setup.sh postgres")
+}
+
 /// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
 pub fn newer_postgres() -> PathBuf {
     let fetched = || {
@@ -160,8 +167,8 @@ impl Cluster {
         let config = InstanceConfig {
             vm: None,
             container: self.is_isolated.then(|| container(&self.guard)),
-            bin_dir: "/usr/lib/postgresql/15/bin".into(),
-            major: 15,
+            bin_dir: packaged_postgres().1,
+            major: packaged_postgres().0,
             data_dir: root.join("data"),
             wal_dir: None,
             run_dir: root.join("run"),

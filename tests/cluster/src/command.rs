@@ -155,12 +155,13 @@ pub fn spawn_piped(program: &Path, args: &[&str]) -> anyhow::Result<Child> {
         .with_context(|| format!("{} cannot be run", program.display()))
 }
 
-/// Returns the `bin` directory of the newest Postgres that Debian's packages have installed.
+/// Returns the `bin` directory of the newest known Postgres that Debian's packages have installed. New clusters get the same one.
 pub fn postgres_bin() -> anyhow::Result<PathBuf> {
     let entries = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let bins = entries.map(|entry| entry.path().join("bin")).filter(|bin| bin.join("postgres").exists());
-    let major = |bin: &PathBuf| bin.parent()?.file_name()?.to_str()?.parse::<u32>().ok();
-    bins.max_by_key(major).context("there is no Postgres under /usr/lib/postgresql; run scripts/setup.sh postgres")
+    let major = |bin: &PathBuf| bin.parent()?.file_name()?.to_str()?.parse::<u16>().ok();
+    let known = bins.filter(|bin| major(bin).is_some_and(|major| pgstead_types::majors::KNOWN.contains(&major)));
+    known.max_by_key(major).context("there is no Postgres under /usr/lib/postgresql; run scripts/setup.sh postgres")
 }
 
 /// Returns the uid and gid for running Postgres: those of `postgres` if the test runs as root, because Postgres refuses root.

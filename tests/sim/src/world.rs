@@ -579,6 +579,8 @@ fn founding(places: &[Place], members: usize, spec: ClusterSpec) -> Vec<Command>
         region: places[n].region.clone(),
         zone: places[n].zone.clone(),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: vec![15, 17],
         pools: vec!["default".into()],
         joined_at: at,

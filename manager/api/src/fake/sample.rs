@@ -45,6 +45,8 @@ pub fn record() -> Record {
         region: "local".into(),
         zone: format!("z{n}"),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: at,

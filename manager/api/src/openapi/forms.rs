@@ -4,11 +4,11 @@
 use crate::page::{LIMIT_MAX, OFFSET_MAX};
 use pgstead_types::backups::REPOSITORIES_MAX;
 use pgstead_types::locale::ENCODINGS;
+use pgstead_types::majors;
 use pgstead_types::placement::REGIONS_MAX;
 use pgstead_types::resources::CPUS_MAX;
 use pgstead_types::spec::MEMBERS_MAX;
 use pgstead_types::spec::OBJECTS_MAX;
-use pgstead_types::spec::POSTGRES_MAJORS;
 use pgstead_types::spec::SHARE_WEIGHT_MAX;
 use utoipa::Number;
 use utoipa::openapi::path::{Operation, Parameter, PathItem};
@@ -68,7 +68,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         ("GatewaySpec", "sessions") => Form::Text("(keep|cut)".into()),
         ("PasswordBody", "present" | "new") | ("CreateRole", "password") => Form::Length(1, 1000),
         ("ClusterSpec", "postgres") => {
-            Form::Number(usize::from(*POSTGRES_MAJORS.start()), usize::from(*POSTGRES_MAJORS.end()))
+            Form::Number(usize::from(*majors::STORED.start()), usize::from(*majors::STORED.end()))
         }
         (_, "locale") => Form::Text("[a-zA-Z][a-zA-Z0-9_.@-]{0,62}".into()),
         (_, "encoding") => Form::Text(format!("({ENCODINGS})")),

@@ -12,6 +12,7 @@ use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::links::{Link, LinkChange, LinkEnd, LinkedDatabase, Purpose, Side, TABLES_MAX};
+use pgstead_types::majors;
 use pgstead_types::objects::{Kind, check_form};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::check_name;
@@ -74,7 +75,7 @@ fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Pur
         format!("cluster {name} has no leader that takes writes; see `pgstead cluster show {name}`")
     } else if let Some(link) = record.links_of(cluster.id).find(|link| link.purpose.moves()) {
         format!("cluster {name} is being moved by the link {}; finish that move, and remove its link", link.name)
-    } else if is_two_way && cluster.postgres_major < 16 {
+    } else if is_two_way && !majors::ORIGIN_FILTER.is_in(cluster.postgres_major) {
         format!("a two-way link needs Postgres 16 or later; run `pgstead cluster upgrade {name}` first")
     } else if (is_two_way || side == Side::From) && !cluster.spec.logical_replication {
         format!(

@@ -15,6 +15,8 @@ pub struct JoinRequestSchema {
     region: String,
     zone: String,
     postgres_majors: Vec<u16>,
+    /// The host's processor, such as `aarch64`. The default is `x86_64`.
+    processor: Option<String>,
     pools: Vec<String>,
     /// A PKCS #10 request; the key stays on the host.
     csr_pem: String,

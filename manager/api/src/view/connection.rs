@@ -9,6 +9,7 @@ use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::CONSUMER_ROLE;
 use pgstead_types::spec::clients::Method;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The most hosts in a connection string: enough for any failure that the cluster survives, and short enough to paste.
@@ -164,6 +165,7 @@ impl ConnectionView {
         // Sorting must not push a full member out.
         let members = members.into_iter().take(HOSTS_MAX).collect();
         let (members, gateways) = (entry.sort(record, members), entry.sort(record, gateways));
+        let gateways = for_clients(record, cluster, gateways);
         let end = |hosts: &[String], port, more: &str| {
             // A host that the shared certificate does not name yet would fail verify-full.
             let named = |host: &&String| {
@@ -194,6 +196,13 @@ impl ConnectionView {
             ca_pem: cluster.client_bundle(),
         }
     }
+}
+
+/// Replaces the host of each node that has an address for clients. The former shared certificate of a cluster names no such address.
+fn for_clients(record: &Record, cluster: &ClusterRecord, hosts: Vec<String>) -> Vec<String> {
+    let nodes = record.nodes.values().filter(|_| cluster.secrets.trust.stage.has_own_leaves());
+    let addresses = BTreeMap::from_iter(nodes.filter_map(|node| Some((&node.host, node.client_address?))));
+    hosts.into_iter().map(|host| addresses.get(&host).map_or(host, ToString::to_string)).collect()
 }
 
 fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>, entry: &Entry<'_>) -> Option<NamedView> {

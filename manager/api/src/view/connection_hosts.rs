@@ -144,7 +144,8 @@ fn check_name(record: &Record, cluster: &ClusterRecord, asked: &str) -> Result<S
     let name = asked.strip_suffix('.').unwrap_or(asked).to_ascii_lowercase();
     let name = name.parse::<std::net::IpAddr>().map_or(name, |address| address.to_string());
     let directory = record.directory_of(&[cluster]);
-    let own_hosts = record.keeper_nodes().map(|node| node.host.clone());
+    let for_clients = record.keeper_nodes().filter_map(|node| Some(node.client_address?.to_string()));
+    let own_hosts = record.keeper_nodes().map(|node| node.host.clone()).chain(for_clients);
     let mut certified = directory.gateway_names(cluster.id).into_iter().chain(own_hosts);
     match meaning(record, cluster, &name) {
         Some(Meaning::ReadWrite { region }) => {

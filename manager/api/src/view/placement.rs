@@ -93,8 +93,9 @@ pub struct PlacementNodeView {
 /// A hard rule that excludes a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgainstView {
-    /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `no_runtime`, `has_member`, `has_volume`, `lacks_software`,
-    /// `no_pool_of_class`, `no_room`, `no_memory`, `no_cpu`, `region_full`, `too_close`, `zone_taken` or `host_rule`, checked in this order.
+    /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `other_processor`, `no_runtime`, `has_member`, `has_volume`,
+    /// `lacks_software`, `no_pool_of_class`, `no_room`, `no_memory`, `no_cpu`, `region_full`, `too_close`, `zone_taken` or `host_rule`, checked
+    /// in this order.
     pub rule: String,
     /// A human-readable explanation.
     pub why: String,

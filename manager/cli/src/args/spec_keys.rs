@@ -92,7 +92,7 @@ pub struct SpecKeyArgs {
     pub sleep_after: Option<SleepAfter>,
     /// A DNS name or address by which clients reach the gateways, such as that of a load balancer; may be repeated.
     /// Certificates are valid for it, and connection strings use the first one
-    #[arg(long = "server-name", value_name = "NAME")]
+    #[arg(long = "server-name", value_name = "NAME", value_parser = server_name)]
     pub server_names: Vec<String>,
     /// How the member on a node differs, such as db3.leads=false or label:small.memory=2GB; may be repeated. The keys are leads,
     /// priority, acknowledges, serves_reads, memory and settings.NAME. The value default removes a key, and db3=none a rule
@@ -112,6 +112,14 @@ pub struct SpecKeyArgs {
     /// removes one key, and off removes all
     #[arg(long, value_name = "KEY=VALUE")]
     pub log: Vec<String>,
+}
+
+/// The word `none` clears other options. Here it would become the host of every connection string.
+fn server_name(name: &str) -> Result<String, &'static str> {
+    match name {
+        "none" => Err("expected a DNS name or an address; --no-server-names removes a cluster's names"),
+        _ => Ok(name.to_string()),
+    }
 }
 
 impl SpecKeyArgs {

@@ -59,6 +59,7 @@ fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster(
         ("begin_runtimes", 16, 11),
         ("begin_rights", 17, 12),
         ("begin_operator", 18, 13),
+        ("begin_sites", 19, 14),
     ] {
         record.apply(&serde_json::from_value(json!({ "kind": kind, "body": { "at": 5 } })).unwrap()).unwrap();
         assert_eq!(record.clusters, before.clusters);
@@ -67,8 +68,8 @@ fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster(
         assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(version), &json!(form)));
         assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
 
-        stored["version"] = 19.into();
-        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 19, .. }));
+        stored["version"] = 20.into();
+        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 20, .. }));
     }
 }
 

@@ -108,6 +108,8 @@ mod tests {
                 region: "local".into(),
                 zone: "local".into(),
                 labels: Default::default(),
+                client_address: None,
+                processor: Default::default(),
                 postgres_majors: vec![15],
                 pools: Vec::new(),
                 joined_at: WallTime(0),

@@ -109,6 +109,8 @@ mod tests {
             region: "local".into(),
             zone: "local".into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: pgstead_types::WallTime(0),
@@ -142,6 +144,17 @@ mod tests {
                 assert_eq!(record.form, form);
             }
         }
+    }
+
+    #[test]
+    fn a_request_waits_for_a_node_that_has_just_joined_and_holds_the_version_back() {
+        let (record, mut observed) = hosts(REGIONS, FORM, None);
+        observed.wall = pgstead_types::WallTime(0);
+        assert!(!observed.awaits_new_node(&record));
+        observed.nodes.clear();
+        assert!(check(CONSOLE, "it", &record, &observed).is_err() && observed.awaits_new_node(&record));
+        observed.wall = observed.wall.plus(std::time::Duration::from_secs(60));
+        assert!(!observed.awaits_new_node(&record), "its daemon was never started");
     }
 
     #[test]

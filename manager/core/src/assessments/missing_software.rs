@@ -4,7 +4,7 @@
 use super::{health, lease};
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::software::{self, Lacking, SoftwareSeen, SoftwareUsed};
 use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId};
 use std::collections::BTreeSet;
@@ -56,6 +56,16 @@ pub(crate) fn not_elected(cluster: &ClusterRecord, observed: &Observed) -> BTree
 /// Describes the software that the host of `member` lacks. `None` if nothing is missing.
 pub(crate) fn named(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Option<String> {
     software::named(&lacks(cluster, observed, member))
+}
+
+/// Names the Postgres installations that new clusters do not get, so that nobody wonders about an older default.
+pub fn installations_passed_over(record: &Record, observed: &Observed) -> Vec<Finding> {
+    let finding = |node: &NodeRecord| {
+        let reasons = &of_node(observed, node.id).filter(|seen| !seen.passed_over.is_empty())?.passed_over;
+        let text = format!("new clusters do not get every Postgres of {}: {}", node.name, reasons.join(". "));
+        Some(Finding::info(FindingCode::PostgresPassedOver, text).on_node(node.id))
+    };
+    record.nodes.values().filter_map(finding).collect()
 }
 
 pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Vec<Finding> {

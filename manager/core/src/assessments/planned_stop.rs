@@ -224,6 +224,8 @@ mod tests {
                     region: String::new(),
                     zone: String::new(),
                     labels: Default::default(),
+                    client_address: None,
+                    processor: Default::default(),
                     postgres_majors: Vec::new(),
                     pools: Vec::new(),
                     joined_at: WallTime(0),

@@ -5,6 +5,7 @@ use crate::memory::StartedAgain;
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::backups::SLOT_PREFIX;
+use pgstead_types::majors;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen, can_copy_slots};
 use pgstead_types::{Bytes, Finding, FindingCode, MemberId};
@@ -14,9 +15,6 @@ const NEAR_PERCENT: u64 = 70;
 
 /// A slot gets a warning when it blocks vacuum for this many transactions: hours on a busy cluster, and far from wraparound.
 const XMIN_AGE_WARNING: u32 = 10_000_000;
-
-/// The first major version of Postgres that synchronises logical slots to standbys itself.
-const SLOT_SYNC_MAJOR: u16 = 17;
 
 /// All findings about the replication slots of the leader and its standbys.
 pub(crate) fn findings(
@@ -120,12 +118,12 @@ fn member_findings(
     let own = seen.slots.iter().filter(|slot| member.id != leader && slot.is_standbys_own() && !slot.active);
     for slot in own.filter(|slot| !slot.failover || (all_listed && !has_it(slot))) {
         let what = describe(slot);
-        let advice = match cluster.postgres_major {
-            SLOT_SYNC_MAJOR.. => {
+        let advice = match majors::SLOT_SYNC.is_in(cluster.postgres_major) {
+            true => {
                 format!("switch over to {0} if its consumer still needs it, or drop it on {0}", member.name)
             }
             // Before Postgres 17, a switchover would drop this slot, because the leader may have removed rows that it needs.
-            _ => format!("its consumer must start over; drop it on {}", member.name),
+            false => format!("its consumer must start over; drop it on {}", member.name),
         };
         let text = format!(
             "{0} has {what} of its own, and the leader has no copy. The slot is left over from when {0} led, or was \
@@ -167,7 +165,7 @@ fn failover_finding(
         return None;
     }
     let what = describe(slot);
-    let by_postgres = cluster.postgres_major >= SLOT_SYNC_MAJOR;
+    let by_postgres = majors::SLOT_SYNC.is_in(cluster.postgres_major);
     if !slot.failover && by_postgres {
         let text = format!(
             "{what} will not be there after a change of leader: it was made without failover => true; make it so \
@@ -252,9 +250,9 @@ pub(crate) fn waits_for_copies(
     }
     let looked = of(member).is_some();
     // Before Postgres 17, slots are copied when a standby starts. From 17 on, they are copied continuously.
-    let comes = |slot: &SlotSeen| match cluster.postgres_major {
-        SLOT_SYNC_MAJOR.. => cluster.relay_of(member).is_none() && !has_copy(cluster, observed, policy, member, slot),
-        _ => has_incomplete(cluster, observed, policy, member, &slot.name),
+    let comes = |slot: &SlotSeen| match majors::SLOT_SYNC.is_in(cluster.postgres_major) {
+        true => cluster.relay_of(member).is_none() && !has_copy(cluster, observed, policy, member, slot),
+        false => has_incomplete(cluster, observed, policy, member, &slot.name),
     };
     failover_slots(of(leader)).any(|slot| !looked || comes(slot))
 }
@@ -279,7 +277,7 @@ pub(crate) fn needs_restart_to_copy(
     let of = |member: MemberId| observed.fresh(cluster, member, policy).and_then(|report| report.slots.as_ref());
     let can_copy = |seen: &SlotsSeen| seen.version.is_some_and(|version| can_copy_slots(version).is_ok());
     let (Some(leading), Some(own)) = (of(leader), of(member.id)) else { return false };
-    let copies = cluster.postgres_major < SLOT_SYNC_MAJOR && cluster.relay_of(member.id).is_none();
+    let copies = !majors::SLOT_SYNC.is_in(cluster.postgres_major) && cluster.relay_of(member.id).is_none();
     let lacks = |slot: &SlotSeen| own.slots.iter().all(|copy| copy.name != slot.name);
     if !copies || !can_copy(leading) || !can_copy(own) || !failover_slots(Some(leading)).any(lacks) {
         return false;

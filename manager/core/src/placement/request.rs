@@ -1,8 +1,8 @@
 //! The kinds of placement request: a new cluster, a fork, a restore, more members, or a replacement.
 
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, MemberId, NodeId};
+use pgstead_types::{ClusterId, MemberId, NodeId, Processor};
 use std::collections::BTreeSet;
 
 /// The members for which placement must find nodes.
@@ -14,7 +14,7 @@ pub enum PlacementRequest<'a> {
     /// A fork for a rollback or an upgrade is a repair, and may overcommit a node.
     Fork { of: ClusterId, first: NodeId, major: u16, beside: &'a BTreeSet<NodeId>, is_repair: bool },
     /// The members of a cluster that is restored from a backup of cluster `of`.
-    Restore { of: ClusterId, major: u16 },
+    Restore { of: ClusterId, major: u16, processor: &'a Processor },
     /// `count` more members for a running cluster.
     More { cluster: &'a ClusterRecord, count: usize },
     /// A reader or a warm standby.
@@ -43,6 +43,15 @@ impl<'a> PlacementRequest<'a> {
         match self {
             Self::Fork { of, .. } | Self::Restore { of, .. } => Some(*of),
             _ => self.cluster().map(|cluster| cluster.id),
+        }
+    }
+    /// The processor that wrote the data of the new members. `None` for a new cluster.
+    pub(super) fn processor(&self, record: &'a Record) -> Option<&'a Processor> {
+        let of_node = |node: &NodeId| Some(&record.nodes.get(node)?.processor);
+        match self {
+            Self::Restore { processor, .. } => Some(processor),
+            Self::Fork { first, .. } => of_node(first),
+            _ => self.cluster()?.members.values().find_map(|member| of_node(&member.node)),
         }
     }
     pub(super) fn count(&self, spec: &ClusterSpec) -> usize {

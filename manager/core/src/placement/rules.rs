@@ -2,13 +2,13 @@
 
 use super::PlacementRequest;
 use super::node_facts::Facts;
-use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged, Judgement};
 use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::software::{self, SoftwareUsed};
-use pgstead_types::spec::{ClusterSpec, POSTGRES_MAJORS};
+use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{PoolSeen, PoolState};
 use pgstead_types::survival::Place;
+use pgstead_types::{NodeId, Processor, majors};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why the requested members cannot be placed.
@@ -38,9 +38,10 @@ pub enum PlacementError {
     #[error("node {node} can accept no member of this cluster: {why}")]
     Unfit { node: String, why: String },
     #[error(
-        "Postgres {} or later is not installed on any reachable node that accepts members; install it on each node and \
+        "Postgres {} to {} is not installed on any reachable node that accepts members; install it on each node and \
          restart the daemon there, or uncordon nodes",
-        POSTGRES_MAJORS.start()
+        majors::OLDEST,
+        majors::NEWEST
     )]
     NoPostgres,
 }
@@ -78,6 +79,7 @@ impl std::fmt::Display for ExcludedNodes {
             "other_region" => "in another region".to_string(),
             "region_full" => "in a region that has all its members_in".to_string(),
             "no_postgres" => "without that version of Postgres".to_string(),
+            "other_processor" => "with another processor".to_string(),
             "no_runtime" => "without its runtime".to_string(),
             "lacks_software" => "without the required software".to_string(),
             "no_pool_of_class" => "without a pool of that class".to_string(),
@@ -96,12 +98,16 @@ impl std::fmt::Display for ExcludedNodes {
     }
 }
 
+/// The major version of Postgres and the processor that all members of a cluster have. `None` excludes no node.
+pub(super) type Platform<'a> = (Option<u16>, Option<&'a Processor>);
+
 /// The inputs of the hard rules for one placement.
 pub(super) struct Rules<'a> {
     record: &'a Record,
     facts: &'a Facts,
     spec: &'a ClusterSpec,
     major: Option<u16>,
+    processor: Option<&'a Processor>,
     /// For a fork, the node that already has the first member's data.
     data: Option<NodeId>,
     /// The nodes that have a member of the cluster. `departed` has those that still have a departed member's volume.
@@ -117,7 +123,7 @@ impl<'a> Rules<'a> {
         facts: &'a Facts,
         spec: &'a ClusterSpec,
         request: PlacementRequest<'_>,
-        major: Option<u16>,
+        (major, processor): Platform<'a>,
     ) -> Self {
         let own = match request {
             PlacementRequest::Existing { member, .. } => Some(member),
@@ -148,6 +154,7 @@ impl<'a> Rules<'a> {
             spec,
             major,
             data,
+            processor,
             members: members.filter(|member| Some(member.id) != own).map(|member| member.node).collect(),
             departed: departed.map(|departed| departed.member.node).collect(),
             used: request
@@ -172,6 +179,8 @@ impl<'a> Rules<'a> {
             Some(Against::OtherRegion { region: node.region.clone() })
         } else if lacks.is_some() {
             Some(Against::NoPostgres { major: lacks })
+        } else if let Some(needed) = self.processor.filter(|needed| **needed != node.processor) {
+            Some(Against::OtherProcessor { has: node.processor.clone(), needed: needed.clone() })
         } else if let Some(why) = self.no_runtime(node.id) {
             Some(Against::NoRuntime { why })
         } else if self.members.contains(&node.id) {
@@ -233,11 +242,21 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// The supported major versions of Postgres that are installed on the nodes which pass all other placement rules.
-pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTreeSet<u16> {
-    let rules = Rules::new(record, facts, spec, PlacementRequest::New, None);
-    let here = record.nodes.values().filter(|node| rules.against(node).is_none());
-    here.flat_map(|node| node.postgres_majors.iter().copied()).filter(|major| POSTGRES_MAJORS.contains(major)).collect()
+/// The platforms that a new cluster could have, on the nodes which pass all other placement rules. `asked` is the spec's version.
+pub(super) fn platforms<'a>(
+    record: &'a Record,
+    facts: &Facts,
+    spec: &ClusterSpec,
+    asked: Option<u16>,
+) -> BTreeSet<Platform<'a>> {
+    let rules = Rules::new(record, facts, spec, PlacementRequest::New, (None, None));
+    let mut found = BTreeSet::new();
+    for node in record.nodes.values().filter(|node| rules.against(node).is_none()) {
+        let known =
+            node.postgres_majors.iter().copied().filter(|major| asked.is_none() && majors::KNOWN.contains(major));
+        found.extend(known.chain(asked).map(|major| (Some(major), Some(&node.processor))));
+    }
+    found
 }
 
 /// Enforces `members_in`, `zones_min` and `survive`. A node in an occupied zone is allowed only if the members still to be placed can

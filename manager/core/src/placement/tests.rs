@@ -2,6 +2,7 @@
 
 mod home_regions;
 mod host_rules;
+mod processors;
 mod room;
 mod zone_survival;
 
@@ -70,6 +71,8 @@ impl Nodes {
             region: region.into(),
             zone: zone.into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: vec![],
             joined_at: WallTime(0),
@@ -462,9 +465,13 @@ fn an_unsupported_version_of_postgres_is_never_chosen() {
         all.node(n).postgres_majors = vec![14];
     }
     let refused = all.place(&spec(3)).refused.unwrap().to_string();
-    assert!(refused.starts_with("Postgres 15 or later is not installed"), "{refused}");
+    assert!(refused.starts_with("Postgres 15 to 18 is not installed"), "{refused}");
     all.node(3).postgres_majors = vec![14, 15];
     assert_eq!(all.place(&spec(3)).judgement.major, Some(15), "although more nodes have 14");
+    for n in 1..=3 {
+        all.node(n).postgres_majors = vec![17, pgstead_types::majors::NEWEST + 1];
+    }
+    assert_eq!(all.place(&spec(3)).judgement.major, Some(17));
 }
 
 #[test]

@@ -27,6 +27,8 @@ fn busy() -> (World, Record) {
             region: "eu".into(),
             zone: name.into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

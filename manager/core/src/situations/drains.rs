@@ -280,6 +280,8 @@ mod tests {
                 region: "r".into(),
                 zone: name.into(),
                 labels: Default::default(),
+                client_address: None,
+                processor: Default::default(),
                 postgres_majors: vec![15],
                 pools: Vec::new(),
                 joined_at: WallTime(0),

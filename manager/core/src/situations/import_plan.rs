@@ -2,9 +2,10 @@
 
 mod settings;
 
+use pgstead_types::majors;
 use pgstead_types::objects::{Kind, check_object};
 use pgstead_types::server_address::ServerAddress;
-use pgstead_types::source_facts::{MAJOR_MIN, SourceFacts};
+use pgstead_types::source_facts::SourceFacts;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::Method;
 use pgstead_types::text::shell_word;
@@ -37,7 +38,7 @@ pub fn plan_import(
 ) -> ImportPlan {
     let mut plan = ImportPlan { spec, obstacles: Vec::new(), notes: Vec::new() };
     plan.check_server(source, facts);
-    if facts.major >= MAJOR_MIN && facts.is_superuser {
+    if majors::KNOWN.contains(&facts.major) && facts.is_superuser {
         plan.spec.postgres = Some(facts.major);
         plan.check_storage(facts);
         plan.check_replication(facts);
@@ -109,11 +110,13 @@ impl ImportPlan {
 
     fn check_server(&mut self, source: &ServerAddress, facts: &SourceFacts) {
         let version = &facts.version;
-        if facts.major < MAJOR_MIN {
+        if facts.major < majors::OLDEST {
             self.refuse(
-                format!("the source runs Postgres {version}; a copy needs {MAJOR_MIN} or later"),
+                format!("the source runs Postgres {version}; a copy needs {} or later", majors::OLDEST),
                 "use --logical",
             );
+        } else if let Err(problem) = majors::check_not_too_new(facts.major) {
+            self.refuse(problem, "upgrade pgstead");
         } else if self.spec.postgres.is_some_and(|asked| asked != facts.major) {
             let remedy = "leave out --postgres and upgrade afterwards, or use --logical";
             self.refuse(format!("a copy keeps the source's major version, {}", facts.major), remedy);

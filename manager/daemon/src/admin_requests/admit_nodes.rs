@@ -10,6 +10,7 @@ use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::tokens::AccessChange;
 use pgstead_types::network::settings::NetworkChange;
+use pgstead_types::record::SITES;
 use pgstead_types::record::{ACCESS, Command, JoinToken, NodeRecord, Record, SESSIONS};
 use pgstead_types::spec::check_name;
 use pgstead_types::trust::authority::Authorities;
@@ -95,6 +96,9 @@ impl NodeBackend {
         if request.edge {
             return self.admit_edge(id, &root.ok_or_else(|| bad_token("for a full node"))?, request).await;
         }
+        if !request.processor.is_default() {
+            self.ensure_format(SITES, &format!("a host with the processor {}", request.processor)).await?;
+        }
         let cas = authorities(&record)?;
         let lifetime =
             if record.trust.keys_enforced { Lifetime::Month(self.peers.clock().now()) } else { Lifetime::Century };
@@ -111,6 +115,8 @@ impl NodeBackend {
             region: request.region,
             zone: request.zone,
             labels: Default::default(),
+            client_address: None,
+            processor: request.processor,
             postgres_majors: request.postgres_majors,
             pools: request.pools,
             joined_at: WallTime::now(),
@@ -177,6 +183,9 @@ fn check_join(request: &JoinRequest) -> Result<(), Rejected> {
     check_name("node name", &request.name)?;
     check_name("region", &request.region)?;
     check_name("zone", &request.zone)?;
+    if !request.processor.is_plain() {
+        return Err(Rejected::Invalid { why: "processor must be a name such as x86_64 or aarch64".into() });
+    }
     let bounded = request.host.len() <= 253 && request.postgres_majors.len() <= 20 && request.pools.len() <= 100;
     if request.host.is_empty() || request.port == 0 || !bounded {
         return Err(Rejected::Invalid { why: "host and port must say where the new node can be reached".into() });

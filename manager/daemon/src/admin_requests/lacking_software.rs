@@ -20,6 +20,11 @@ pub(super) fn describe_lacking_software(record: &Record, placed: &Placed) -> Opt
         let what = match &judged.against {
             Some(Against::LacksSoftware { what }) => what.clone(),
             Some(Against::NoPostgres { major: Some(major) }) => format!("Postgres {major}"),
+            Some(Against::OtherProcessor { needed, .. }) if *found == 0 => {
+                return Some(format!(
+                    "the data needs hosts with the processor {needed}, and no such node can take a member{others}; add or uncordon some"
+                ));
+            }
             Some(Against::NoRuntime { why }) => {
                 let name = record.nodes.get(&judged.node).map_or("a node", |node| node.name.as_str());
                 return Some(format!(

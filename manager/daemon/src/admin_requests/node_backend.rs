@@ -16,6 +16,7 @@ use crate::storage::{Pools, SnapshotRequest};
 use pgstead_api::backend::Rejected;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
 use pgstead_core::{PlacementRequest, Policy, check_regions, formats, place};
+use pgstead_types::majors;
 use pgstead_types::memory::MemorySize;
 use pgstead_types::record::{
     ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, Standing,
@@ -244,6 +245,8 @@ impl NodeBackend {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
         }
         if matches!(placement, PlacementRequest::New) {
+            let major = spec.postgres.or(record.image_of(&spec).map(|image| image.major));
+            major.map_or(Ok(()), majors::check_not_too_new).map_err(|why| Rejected::Conflict { why })?;
             check_project(&record, &spec)?;
             check_regions(&record, None, &spec).map_err(|why| Rejected::Conflict { why })?;
         }

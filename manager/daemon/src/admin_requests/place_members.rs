@@ -100,12 +100,13 @@ impl NodeBackend {
         }
     }
 
-    /// Returns whether this controller was just elected and lacks some nodes' reports. Placement would then favour the first nodes to
-    /// report.
+    /// Returns whether reports are missing because this controller was just elected, or a node has just joined. Placement would then
+    /// favour the first nodes to report, and the record's newest format could not begin.
     fn begins(&self, record: &Record) -> bool {
         let Some(view) = self.controller.view() else { return self.consensus.leadership().am_leader };
         let lately = Tick::now().since(view.observed.elected) < self.policy.suspicion;
-        lately && record.nodes.keys().any(|node| !view.observed.nodes.contains_key(node))
+        (lately && record.nodes.keys().any(|node| !view.observed.nodes.contains_key(node)))
+            || view.observed.awaits_new_node(record)
     }
 
     /// Refuses a spec that asks to survive the loss of a zone or region if the cluster's current members are not spread widely enough for

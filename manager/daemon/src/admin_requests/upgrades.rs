@@ -2,6 +2,7 @@
 
 use super::node_backend::NodeBackend;
 use pgstead_api::backend::{Accepted, Rejected};
+use pgstead_types::majors;
 use pgstead_types::record::{Command, MOVING};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::upgrades::{UpgradeAsked, UpgradeChange, UpgradeKind};
@@ -18,6 +19,8 @@ impl NodeBackend {
         self.ensure_format(MOVING, "an upgrade").await?;
         if asked.kind == UpgradeKind::Undo {
             self.check_kept_could_serve(of).await?;
+        } else {
+            majors::check_not_too_new(asked.to_major).map_err(|why| Rejected::Conflict { why })?;
         }
         let cluster = self.cluster(of)?;
         // The record refuses an image for a cluster without one.

@@ -123,6 +123,8 @@ async fn take_from(
         start: end.start,
         end: round.end,
         postgres_major: cluster.postgres_major,
+        // All members of a cluster have one kind.
+        processor: pgstead_types::Processor::OWN,
         spec: super::spec_copy::stored_spec(&keeper.nodes.consensus.record(), &cluster.spec)?,
         label: end.label,
         control: end.control,

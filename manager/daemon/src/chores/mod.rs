@@ -82,6 +82,7 @@ pub fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec
     findings.extend(minor_findings(record));
     findings.extend(node_keys::findings(record, observed));
     findings.extend(sessions_not_kept(record, observed, policy));
+    findings.extend(pgstead_core::installations_passed_over(record, observed));
     findings.extend(kept_aside_findings(record));
     findings
 }

@@ -164,6 +164,8 @@ mod tests {
             region: "r".into(),
             zone: "z".into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: vec![],
             joined_at: WallTime(0),

@@ -83,11 +83,12 @@ impl RouteBook {
         affected
             .extend([record, old].into_iter().flat_map(|of| of.links.values().filter_map(Link::cluster_in_cutover)));
         let moves_a_host = directory.nodes.differing_from(&before.nodes).any(|id| {
-            let [was, is] = [before, directory].map(|of| of.nodes.get(&id).map(|node| (&node.host, &node.region)));
+            let [was, is] = [before, directory]
+                .map(|of| of.nodes.get(&id).map(|node| (&node.host, node.client_address, &node.region)));
             was != is && (was.is_some() || !directory.has_workers())
         });
         let [own_host, own_host_before] =
-            [record, old].map(|of| of.nodes.get(&self.configured.node).map(|node| &node.host));
+            [record, old].map(|of| of.nodes.get(&self.configured.node).map(|node| (&node.host, node.client_address)));
         if moves_a_host
             || own_host != own_host_before
             || certified(directory) != certified(before)
@@ -111,7 +112,8 @@ impl RouteBook {
     ) -> ClusterRoute {
         let mut keys = None;
         if cluster.secrets.trust.stage.has_own_leaves() {
-            let dialled = directory.gateway_names(cluster.id);
+            let mut dialled = directory.gateway_names(cluster.id);
+            dialled.extend(record.nodes.get(&here.node).and_then(|node| Some(node.client_address?.to_string())));
             let wanted = LeafWanted::of(cluster, [&here.host, &self.configured.host].into_iter().chain(&dialled));
             let renewed = self.leaves.renew(cluster.id, &wanted, now).map(|leaf| (leaf.cert_pem, leaf.key_pem));
             let held = self.routes.clusters.get(&cluster.id);

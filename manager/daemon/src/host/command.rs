@@ -65,19 +65,23 @@ pub fn detach(arguments: impl Iterator<Item = std::ffi::OsString>) -> io::Result
     Ok(child.id())
 }
 
-/// The major version that `postgres --version` prints for the installation in the directory `bin`.
-pub fn postgres_major(bin: &std::path::Path) -> Result<u16, String> {
+/// The major version and the whole one that `postgres --version` prints for the installation in the directory `bin`.
+pub fn postgres_version(bin: &std::path::Path) -> Result<(u16, String), String> {
     let programs = PostgresPrograms::new(bin, None);
     let program = programs.file_of(Program::Postgres);
     let output = programs.query_blocking(Program::Postgres, "--version");
     let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let version = text.split_whitespace().find_map(|word| word.split('.').next()?.parse().ok());
+    let version = pgstead_types::majors::parse_version(&text);
     version.ok_or_else(|| format!("{} --version printed {text:?}, which contains no version", program.display()))
 }
 
 /// The share directory and the library directory of a Postgres installation, according to its `pg_config`.
 pub fn postgres_directories(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)> {
+    // Red Hat's own server comes without that program. A `pg_config` beside it may be libpq's, of another version.
+    if let Some(of_red_hat) = pgstead_api::system_paths::red_hat_directories(bin) {
+        return Some(of_red_hat);
+    }
     let ask = |what: &str| {
         let output = PostgresPrograms::new(bin, None).query_blocking(Program::PgConfig, what).ok()?;
         let text = String::from_utf8(output.stdout).ok()?;
@@ -90,6 +94,13 @@ pub fn postgres_directories(bin: &std::path::Path) -> Option<(PathBuf, PathBuf)>
 #[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn locales() -> Option<String> {
     let output = Command::new("locale").arg("-a").stdin(Stdio::null()).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// A user's line from any source that `nsswitch.conf` names. `key` is a name or a uid.
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+pub fn passwd_entry(key: &str) -> Option<String> {
+    let output = Command::new("getent").args(["passwd", "--", key]).stdin(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 

@@ -36,6 +36,9 @@ pub struct NodeConfig {
     /// The address that the daemon, the gateway and Postgres listen on. Default: `host`. They differ behind a 1:1 NAT.
     #[serde(default)]
     pub listen: Option<IpAddr>,
+    /// A second address of this host, such as its public one. Only the gateway listens there, and connection strings name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_address: Option<IpAddr>,
     /// Port of the daemon: its API and the other nodes' connections.
     #[serde(default = "default_port")]
     pub port: u16,
@@ -57,6 +60,9 @@ pub struct NodeConfig {
     /// Directories with Postgres' programs, one per major version. Default: those that the packages of Debian, PGDG or Red Hat install.
     #[serde(default)]
     pub postgres_bin: Vec<PathBuf>,
+    /// Whether `postgres_bin` is the result of that search.
+    #[serde(skip)]
+    pub has_searched_postgres: bool,
     /// The parent cgroup of the members' cgroups, such as `/sys/fs/cgroup/pgstead`. It is created if it is missing. Default:
     /// `/sys/fs/cgroup/pgstead-members` for the packaged unit; otherwise the parent of the daemon's cgroup, if that is named `daemon`.
     #[serde(default)]
@@ -377,7 +383,7 @@ impl NodeConfig {
         if self.postgres_bin.is_empty() {
             let mut found = packaged_postgres();
             found.retain(|bin| PostgresPrograms::new(bin, None).file_of(Program::Postgres).exists());
-            self.postgres_bin = found;
+            (self.postgres_bin, self.has_searched_postgres) = (found, true);
         }
     }
 
@@ -406,6 +412,11 @@ impl NodeConfig {
         }
         if self.host == "0.0.0.0" || self.host == "::" {
             return Err("host must be the one address by which others reach this node, not a wildcard".to_string());
+        }
+        if self.client_address.is_some_and(|address| address.is_unspecified() || address.is_multicast()) {
+            return Err(
+                "client_address must be the one address by which clients reach this node, not a wildcard".to_string()
+            );
         }
         if !self.data_dir.is_absolute() {
             return Err(format!("data_dir = {:?} must be an absolute path", self.data_dir));
@@ -495,18 +506,26 @@ pub struct User {
     pub gid: u32,
 }
 
-/// Looks a user up by name in `/etc/passwd`.
 pub fn user_named(name: &str) -> Option<User> {
-    users().into_iter().find(|user| user.name == name)
+    find_user(name, |user| user.name == name)
 }
 
 fn current_user() -> Option<String> {
     let uid = rustix::process::geteuid().as_raw();
-    users().into_iter().find(|user| user.uid == uid).map(|user| user.name)
+    find_user(&uid.to_string(), |user| user.uid == uid).map(|user| user.name)
+}
+
+/// Looks in `/etc/passwd` first, so that a local user does not depend on a directory service such as SSSD or LDAP.
+fn find_user(key: &str, is_it: impl Fn(&User) -> bool) -> Option<User> {
+    let from_services = || users_in(&super::command::passwd_entry(key)?).into_iter().find(&is_it);
+    users().into_iter().find(&is_it).or_else(from_services)
 }
 
 fn users() -> Vec<User> {
-    let text = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    users_in(&std::fs::read_to_string("/etc/passwd").unwrap_or_default())
+}
+
+fn users_in(text: &str) -> Vec<User> {
     let parse = |line: &str| {
         let mut fields = line.split(':');
         let name = fields.next()?.to_string();

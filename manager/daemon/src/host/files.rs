@@ -145,6 +145,10 @@ impl Layout {
         self.root.join("egress.json")
     }
 
+    /// The processor of the host on which the daemon has first run.
+    pub fn processor(&self) -> PathBuf {
+        self.root.join("processor.json")
+    }
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }

@@ -1,10 +1,11 @@
 //! The node's identity file, and the description of the node that goes into the record.
 
-use super::command;
 use super::config::NodeConfig;
+use super::installations::Installations;
 use crate::pki::node_key::NodeSigner;
 use crate::pki::{Pair, PkiError};
 use pgstead_api::backend::Peer;
+use pgstead_types::Processor;
 use pgstead_types::record::{Deployment, NodeRecord, NodeService};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId, Secret, WallTime};
 use serde::{Deserialize, Serialize};
@@ -44,12 +45,6 @@ pub struct Founding {
 
 /// Builds this node's entry for the record from its configuration and its installed Postgres versions.
 pub fn describe(config: &NodeConfig, node: NodeId, joined_at: WallTime) -> anyhow::Result<NodeRecord> {
-    let mut majors = Vec::new();
-    for bin in &config.postgres_bin {
-        majors.push(command::postgres_major(bin).map_err(anyhow::Error::msg)?);
-    }
-    majors.sort_unstable();
-    majors.dedup();
     Ok(NodeRecord {
         id: node,
         name: config.name.clone(),
@@ -58,7 +53,9 @@ pub fn describe(config: &NodeConfig, node: NodeId, joined_at: WallTime) -> anyho
         region: config.region.clone(),
         zone: config.zone.clone(),
         labels: Default::default(),
-        postgres_majors: majors,
+        client_address: None,
+        processor: Processor::OWN,
+        postgres_majors: Installations::find(config)?.by_major.into_keys().collect(),
         pools: config.pool.iter().map(|pool| pool.name.clone()).collect(),
         joined_at,
         service: NodeService::default(),

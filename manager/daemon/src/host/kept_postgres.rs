@@ -5,6 +5,7 @@
 use super::command;
 use super::files::{Layout, ensure_dir, read_json, write_json};
 use anyhow::{Context, ensure};
+use pgstead_api::system_paths::red_hat_directories;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::record::minor_version::version_numbers;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use std::{fs, io};
 
 /// The newest copies of each major version that stay although no cluster names them. Members may still run these versions.
 const SPARE_COPIES: usize = 4;
-/// An installation that shares its directories with all other programs of the host is not copied.
+/// An installation that shares its libraries with all other programs of the host is not copied.
 const COPY_BYTES_MAX: u64 = 512 << 20;
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 const NOTE: &str = "copied.json";
@@ -48,9 +49,7 @@ impl Installation {
 }
 
 fn version_in(bin: &Path) -> Option<String> {
-    let output = PostgresPrograms::new(bin, None).query_blocking(Program::Postgres, "--version").ok()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    text.split_whitespace().find(|word| version_numbers(word).is_some()).map(str::to_string)
+    command::postgres_version(bin).ok().map(|(_, version)| version).filter(|version| version_numbers(version).is_some())
 }
 
 /// The minor versions of one major version on a host.
@@ -142,7 +141,11 @@ impl KeptPostgres {
         for from in [&found.bin, &found.share, &found.library] {
             let to = inside(draft, from);
             to.ancestors().take_while(|path| path.starts_with(&root)).try_for_each(|path| ensure_dir(path, 0o755))?;
-            copy_tree(from, &to, &mut room).with_context(|| format!("cannot copy {}", from.display()))?;
+            // Red Hat's own programs are among all others in `/usr/bin`.
+            let is_shared = *from == found.bin && red_hat_directories(from).is_some();
+            let is_wanted =
+                |name: &str| !is_shared || name.starts_with("pg_") || ["initdb", "postgres", "psql"].contains(&name);
+            copy_tree(from, &to, &is_wanted, &mut room).with_context(|| format!("cannot copy {}", from.display()))?;
         }
         ensure!(found.read_times(&found.bin) == found.modified, "the installation has changed during the copy");
         Ok(write_json(&draft.join(NOTE), found)?)
@@ -158,17 +161,20 @@ fn remove(copy: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn copy_tree(from: &Path, to: &Path, room: &mut u64) -> anyhow::Result<()> {
+fn copy_tree(from: &Path, to: &Path, is_wanted: &dyn Fn(&str) -> bool, room: &mut u64) -> anyhow::Result<()> {
     ensure_dir(to, 0o755)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
+        if !is_wanted(&entry.file_name().to_string_lossy()) {
+            continue;
+        }
         let (file, target) = (entry.metadata()?, to.join(entry.file_name()));
         // `bitcode` is half of an installation, and serves only the inlining of JIT. Files that are not public stay out too.
         if ["bitcode", "man", "doc"].iter().any(|name| entry.file_name() == *name) || file.mode() & 0o004 == 0 {
             continue;
         }
         if file.is_dir() {
-            copy_tree(&entry.path(), &target, room)?;
+            copy_tree(&entry.path(), &target, is_wanted, room)?;
         } else if file.is_symlink() && !target.is_symlink() {
             std::os::unix::fs::symlink(fs::read_link(entry.path())?, &target)?;
         } else if file.is_file() {
@@ -180,4 +186,31 @@ fn copy_tree(from: &Path, to: &Path, room: &mut u64) -> anyhow::Result<()> {
         }
     }
     Ok(fs::File::open(to)?.sync_all()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn red_hats_own_server_is_kept_without_the_other_programs_of_the_host() {
+        let root = tempfile::tempdir().unwrap();
+        let (usr, layout) = (root.path().join("usr"), Layout::new(&root.path().join("node")));
+        layout.ensure().unwrap();
+        for file in ["bin/pg_rewind", "bin/vi", "lib64/pgsql/plpgsql.so", "share/pgsql/extension/hstore.control"] {
+            fs::create_dir_all(usr.join(file).parent().unwrap()).unwrap();
+            fs::write(usr.join(file), "").unwrap();
+        }
+        let mut packaged = pgstead_api::system_paths::packaged_postgres().into_iter();
+        let (bin, (major, version)) =
+            packaged.find_map(|bin| Some((bin.clone(), command::postgres_version(&bin).ok()?))).unwrap();
+        std::os::unix::fs::symlink(bin.join("postgres"), usr.join("bin/postgres")).unwrap();
+
+        let kept = KeptPostgres::new(&layout, &[(major, usr.join("bin"))].into());
+        kept.ensure_copy(major, &BTreeSet::new()).unwrap();
+        assert_eq!(kept.versions(major).kept, [version.clone()].into());
+        let copy = programs_of(&layout, &version).unwrap();
+        let has = ["pg_rewind", "../share/pgsql/extension/hstore.control", "vi"].map(|file| copy.join(file).exists());
+        assert_eq!(has, [true, true, false]);
+    }
 }

@@ -7,6 +7,7 @@ pub mod dns_config;
 pub mod files;
 pub mod hooks_config;
 pub mod identity;
+pub mod installations;
 pub mod kept_postgres;
 pub mod mesh_config;
 pub mod pace;

@@ -220,6 +220,8 @@ mod tests {
             region: format!("r{}", number % 2),
             zone: String::new(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: Vec::new(),
             pools: Vec::new(),
             joined_at: Default::default(),

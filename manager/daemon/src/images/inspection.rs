@@ -9,7 +9,7 @@ use pgstead_images::{Contents, postgres_directories};
 use pgstead_replication::container::ImageRoot;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::images::{Image, ImageLayer};
-use pgstead_types::spec::POSTGRES_MAJORS;
+use pgstead_types::majors::{self, parse_version};
 use pgstead_types::{Bytes, NodeId, WallTime};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,9 +46,9 @@ pub async fn inspect(
     let programs = runtimes.confined_for_checks(&bin_dir, Some(image_root));
 
     let (major, version) = observe_version(&programs, Program::Postgres).await?;
-    let (oldest, newest) = (POSTGRES_MAJORS.start(), POSTGRES_MAJORS.end());
-    ensure!(major >= *oldest, "the image has Postgres {version}; pgstead needs Postgres {oldest} or later");
-    ensure!(major <= *newest, "the image has Postgres {version}; this version of pgstead knows none after {newest}");
+    let (oldest, newest) = (majors::OLDEST, majors::NEWEST);
+    ensure!(major >= oldest, "the image has Postgres {version}; pgstead needs Postgres {oldest} or later");
+    ensure!(major <= newest, "the image has Postgres {version}; this version of pgstead knows none after {newest}");
     for program in PROGRAMS {
         let (other, _) = observe_version(&programs, program).await?;
         ensure!(
@@ -105,19 +105,13 @@ async fn observe_version(programs: &PostgresPrograms, program: Program) -> anyho
     parse_version(&printed).with_context(|| format!("the image's {} prints no version of Postgres", path.display()))
 }
 
-/// Reads `postgres (PostgreSQL) 17.2 (Debian 17.2-1)` or `initdb (PostgreSQL) 18beta1`.
-fn parse_version(printed: &str) -> Option<(u16, String)> {
-    let word = printed.split_whitespace().find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?;
-    let version: String = word.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '.').take(32).collect();
-    Some((version.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()?, version))
-}
-
 /// The share and library directories of Debian's and Alpine's packages, the PGDG RPMs and source builds.
 fn calc_usual_directories(bin_dir: &Path, major: u16) -> (Vec<PathBuf>, Vec<PathBuf>) {
     let prefix = bin_dir.parent().unwrap_or(bin_dir);
     let usual = |kind: &str| {
         let packaged = [format!("/usr/{kind}/postgresql/{major}"), format!("/usr/{kind}/postgresql{major}")];
-        [prefix.join(kind), prefix.join(kind).join("postgresql")]
+        let of_red_hat = prefix.join(if kind == "lib" { "lib64" } else { kind }).join("pgsql");
+        [prefix.join(kind), prefix.join(kind).join("postgresql"), of_red_hat]
             .into_iter()
             .chain(packaged.map(PathBuf::from))
             .collect()
@@ -145,14 +139,6 @@ fn choose_variables(env: &[(String, String)]) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_version_is_read_from_each_kind_of_build() {
-        assert_eq!(parse_version("postgres (PostgreSQL) 17.2 (Debian 17.2-1)\n"), Some((17, "17.2".into())));
-        assert_eq!(parse_version("initdb (PostgreSQL) 18beta1"), Some((18, "18beta1".into())));
-        assert_eq!(parse_version("postgres (PostgreSQL) 9.6.24"), Some((9, "9.6.24".into())));
-        assert_eq!((parse_version("hello"), parse_version("postgres 99999999")), (None, None));
-    }
 
     #[test]
     fn only_harmless_variables_are_kept_and_a_flood_does_not_push_out_the_path() {

@@ -181,6 +181,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome
         region: about.region,
         zone: about.zone,
         postgres_majors: about.postgres_majors,
+        processor: about.processor,
         pools: about.pools,
         csr_pem: node_leaf::make_request(&key_pem)?,
         root_pem: Some(signer.root_pem().to_string()),

@@ -86,6 +86,8 @@ pub(super) fn self_signed_request(
         region: config.region.clone(),
         zone: config.zone.clone(),
         postgres_majors: Vec::new(),
+        // Neither an edge nor a witness has members.
+        processor: Default::default(),
         pools: Vec::new(),
         csr_pem: node_leaf::make_request(key_pem)?,
         root_pem: Some(signer.root_pem().to_string()),

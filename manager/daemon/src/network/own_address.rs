@@ -17,6 +17,7 @@ use pgstead_api::client::Profile;
 use pgstead_api::servers::authority;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
+use pgstead_types::record::SITES;
 use pgstead_types::record::{Command, NodeRecord, OPERATOR, Record};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,6 +76,10 @@ impl OwnAddress {
         // An older voter would drop the labels.
         if record.has_format(OPERATOR) {
             now.labels = self.config.labels.iter().cloned().collect();
+        }
+        match (record.has_format(SITES), held) {
+            (true, _) => now.client_address = self.config.client_address,
+            (false, held) => now.processor = held.map(|held| held.processor.clone()).unwrap_or_default(),
         }
         let is_recorded = held == Some(&now);
         // A node that has just joined is not in its own copy of the record yet. It waits for the controller to replicate the entry.

@@ -3,6 +3,7 @@
 use crate::host::config::{NodeConfig, user_named};
 use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
+use crate::host::installations::{self, Installations};
 use crate::host::saved_keys::SavedKeys;
 use crate::host::saved_settings::SavedSettings;
 use crate::host::{command, files};
@@ -10,6 +11,7 @@ use crate::network::peers::Peers;
 use crate::runtimes::Runtimes;
 use anyhow::{Context, bail};
 use pgstead_replication::RunAs;
+use pgstead_types::Processor;
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,6 +32,8 @@ pub struct LocalHost {
     pub run_as: Option<RunAs>,
     /// The directory of Postgres' programs for each major version.
     pub postgres: BTreeMap<u16, PathBuf>,
+    /// Why new clusters do not get some installations.
+    pub passed_over: Vec<String>,
     pub runtimes: Runtimes,
     _lock: DirectoryLock,
 }
@@ -47,10 +51,11 @@ impl LocalHost {
         let lock = lock(&layout, &config).await?;
         let saved_keys = SavedKeys::load(&layout)?;
         let run_as = run_as(&config)?;
-        let postgres = postgres(&config)?;
+        installations::ensure_processor(&layout, &Processor::OWN)?;
+        let Installations { by_major: postgres, passed_over } = Installations::find(&config)?;
         let runtimes = Runtimes::new(&config, run_as, &postgres)?;
         SavedSettings::note_run(&config, false);
-        Ok(Self { config, layout, identity, saved_keys, run_as, postgres, runtimes, _lock: lock })
+        Ok(Self { config, layout, identity, saved_keys, run_as, postgres, passed_over, runtimes, _lock: lock })
     }
 
     /// Binds the daemon's port. Call this before Raft starts, so that a port in use ends the start before the node has promised anything.
@@ -94,15 +99,4 @@ fn run_as(config: &NodeConfig) -> anyhow::Result<Option<RunAs>> {
     let user = user_named(name)
         .with_context(|| format!("run_as names the user {name:?}, which does not exist on this host; create it"))?;
     Ok(Some(RunAs { uid: user.uid, gid: user.gid }))
-}
-
-fn postgres(config: &NodeConfig) -> anyhow::Result<BTreeMap<u16, PathBuf>> {
-    let mut found = BTreeMap::new();
-    for bin in &config.postgres_bin {
-        let major = command::postgres_major(bin)
-            .map_err(anyhow::Error::msg)
-            .context("postgres_bin does not point to a usable Postgres")?;
-        found.insert(major, bin.clone());
-    }
-    Ok(found)
 }

@@ -16,6 +16,7 @@ use crate::gateway::process::GatewayFeed;
 use crate::history::{History, Sampler};
 use crate::hooks::Hooks;
 use crate::host::command;
+use crate::host::installations::Installations;
 use crate::host::kept_postgres::KeptPostgres;
 use crate::images::{Distribution, Images};
 use crate::internal_routes::{self, Internal};
@@ -304,7 +305,9 @@ impl<'a> Services<'a> {
     /// Starts the tasks that list the host's software and fetch the record's images.
     pub fn start_software_and_images(&self, stop: &Stop) {
         let (consensus, instances) = (self.consensus.clone(), self.instances.clone());
-        let (postgres, images, reports) = (self.host.postgres.clone(), self.images.clone(), self.reports.clone());
+        let postgres =
+            Installations { by_major: self.host.postgres.clone(), passed_over: self.host.passed_over.clone() };
+        let (images, reports) = (self.images.clone(), self.reports.clone());
         tasks::spawn(self.software.clone().run(consensus, instances, postgres, images, reports, stop.clone()));
         let distribution = Distribution {
             images: self.images.clone(),

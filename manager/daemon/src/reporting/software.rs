@@ -2,6 +2,7 @@
 //! controller gets the list once, and again after a change.
 
 use crate::host::command;
+use crate::host::installations::Installations;
 use crate::images::Images;
 use crate::images::installation::{self, Files};
 use crate::member::settings_check::memory_of_host;
@@ -58,17 +59,18 @@ impl Software {
         self,
         consensus: Consensus<TokioRuntime>,
         instances: Instances,
-        postgres: BTreeMap<u16, PathBuf>,
+        postgres: Installations,
         images: Images,
         reports: Reports,
         mut stop: watch::Receiver<bool>,
     ) {
         let (mut news, mut directories) = (images.watch_news(), Directories::new());
         loop {
-            let installed = postgres.clone();
+            let installed = postgres.by_major.clone();
             let list = tasks::spawn_blocking(move || (list_installed(&installed, &mut directories), directories));
             let (mut seen, known) = list.await.unwrap_or_default();
             directories = known;
+            seen.passed_over.clone_from(&postgres.passed_over);
             seen.containers = Some(images.observe().await);
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();
@@ -155,6 +157,7 @@ fn list_installed(postgres: &BTreeMap<u16, PathBuf>, directories: &mut Directori
         used: BTreeMap::new(),
         memory: memory_of_host(),
         containers: None,
+        passed_over: Vec::new(),
     }
 }
 

@@ -5,7 +5,11 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
-const BIN: &str = "/usr/lib/postgresql/15/bin";
+/// The programs of the oldest known Postgres that Debian's packages have installed.
+fn bin() -> PathBuf {
+    let mut all = pgstead_types::majors::KNOWN.map(|major| PathBuf::from(format!("/usr/lib/postgresql/{major}/bin")));
+    all.find(|bin| bin.join("postgres").exists()).expect("Postgres is missing; run scripts/setup.sh postgres")
+}
 
 /// The user that servers run as: Postgres refuses to run as root.
 pub fn server_user() -> (u32, u32) {
@@ -21,12 +25,12 @@ pub fn server_user() -> (u32, u32) {
 }
 
 pub fn server_program() -> PathBuf {
-    PathBuf::from(BIN).join("postgres")
+    bin().join("postgres")
 }
 
 fn as_server(program: &str, args: &[&str]) -> Command {
     let (uid, gid) = server_user();
-    let mut command = Command::new(PathBuf::from(BIN).join(program));
+    let mut command = Command::new(bin().join(program));
     command.args(args).env("LC_ALL", "C").current_dir("/");
     if rustix::process::getuid().is_root() {
         command.gid(gid).uid(uid);
@@ -64,7 +68,7 @@ pub fn client_owned(program: &str, args: &[&str]) -> impl Future<Output = Output
 
 /// A client program; the password comes by the environment.
 pub async fn client(program: &str, args: &[&str]) -> Output {
-    tokio::process::Command::new(PathBuf::from(BIN).join(program))
+    tokio::process::Command::new(bin().join(program))
         .args(args)
         .env("PGPASSWORD", crate::postgres::PASSWORD)
         .env("LC_ALL", "C")
@@ -77,7 +81,7 @@ pub async fn client(program: &str, args: &[&str]) -> Output {
 
 /// A client program that is sent signals while it runs.
 pub fn spawn_client(program: &str, args: &[&str]) -> (rustix::process::Pid, impl Future<Output = Output> + use<>) {
-    let child = tokio::process::Command::new(PathBuf::from(BIN).join(program))
+    let child = tokio::process::Command::new(bin().join(program))
         .args(args)
         .env("PGPASSWORD", crate::postgres::PASSWORD)
         .env("LC_ALL", "C")

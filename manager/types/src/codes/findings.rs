@@ -166,6 +166,7 @@ words! {
 
         // Settings, roles and extensions
         SoftwareMissing = "software_missing",
+        PostgresPassedOver = "postgres_passed_over",
         ObjectsRefused = "objects_refused",
         RoleReachesHost = "role_reaches_host",
         CollationChanged = "collation_changed",

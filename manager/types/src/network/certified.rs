@@ -28,7 +28,8 @@ impl Directory {
             self.nodes.values().collect()
         };
         let hosts = hosts.into_iter().filter(|node| !node.is_edge || cluster.on_edges);
-        let mut names: BTreeSet<String> = hosts.map(|node| node.host.clone()).collect();
+        let mut names: BTreeSet<String> = hosts.clone().map(|node| node.host.clone()).collect();
+        names.extend(hosts.filter_map(|node| Some(node.client_address?.to_string())));
         for shared in self.settings.addresses.values() {
             names.insert(shared.address.to_string());
             names.extend(shared.names.iter().cloned());

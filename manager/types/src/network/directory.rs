@@ -41,6 +41,9 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub struct DirectoryNode {
     pub name: String,
     pub host: String,
+    /// The node's second address, on which only its gateway listens.
+    #[serde(skip_serializing_if = "is_default")]
+    pub client_address: Option<std::net::IpAddr>,
     /// The port on which the daemon listens.
     pub port: u16,
     pub region: String,

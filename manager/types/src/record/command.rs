@@ -231,6 +231,10 @@ pub enum Command {
     BeginOperator {
         at: WallTime,
     },
+    /// Begins the format version [`super::SITES`].
+    BeginSites {
+        at: WallTime,
+    },
     /// Begins or ends the pause of a cluster, or of the deployment if there is no `cluster`.
     Pause {
         at: WallTime,

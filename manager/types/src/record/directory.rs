@@ -100,6 +100,7 @@ impl Record {
         DirectoryNode {
             name: node.name.clone(),
             host: node.host.clone(),
+            client_address: node.client_address,
             port: node.port,
             region: node.region.clone(),
             is_edge: false,
@@ -114,6 +115,7 @@ fn directory_edge(edge: &EdgeRecord) -> DirectoryNode {
     DirectoryNode {
         name: edge.name.clone(),
         host: edge.host.clone(),
+        client_address: None,
         port: edge.port,
         region: edge.region.clone(),
         is_edge: true,

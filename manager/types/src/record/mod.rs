@@ -211,6 +211,11 @@ pub struct NodeRecord {
     /// From the node's configuration, for the rules of `[hosts]`. They need the format version [`OPERATOR`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub labels: BTreeSet<String>,
+    /// The address that connection strings name in place of `host`. It needs the format version [`SITES`], as does `processor`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_address: Option<std::net::IpAddr>,
+    #[serde(default, skip_serializing_if = "crate::Processor::is_default")]
+    pub processor: crate::Processor,
     /// Major versions of Postgres found on the node.
     pub postgres_majors: Vec<u16>,
     /// The names of the node's storage pools.

@@ -49,6 +49,8 @@ pub(super) fn node(n: u128) -> NodeRecord {
         region: "local".into(),
         zone: format!("z{n}"),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: WallTime(0),

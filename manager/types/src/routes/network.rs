@@ -27,6 +27,10 @@ impl RouteNetwork {
         self.directory.nodes.get(&self.here)
     }
 
+    pub fn client_address(&self) -> Option<IpAddr> {
+        self.own_node()?.client_address
+    }
+
     /// The gateway's own listen address for a port, as `host:port`.
     pub fn listen_address(&self, port: u16) -> String {
         let host = &self.listen_host;
@@ -39,14 +43,14 @@ impl RouteNetwork {
         own.into_iter().chain(self.shared_hosts().map(|address| address.to_string())).collect()
     }
 
-    /// The shared addresses that need sockets of their own. A wildcard in `listen_host` covers the others.
+    /// The shared addresses, and the node's address for clients, if they need sockets of their own. A wildcard in `listen_host` covers the others.
     pub fn shared_hosts(&self) -> impl Iterator<Item = IpAddr> {
         let own = self.listen_host.parse::<IpAddr>().ok();
         let is_covered = move |address: &IpAddr| {
             own.is_some_and(|own| own == *address || own.is_unspecified() && (own.is_ipv6() || address.is_ipv4()))
         };
         let all = self.directory.settings.addresses.values().map(|shared| shared.address);
-        all.filter(move |address| !is_covered(address))
+        all.chain(self.client_address()).filter(move |address| !is_covered(address))
     }
 
     /// The listen address `host:port` as a socket address, if its host is one of [`Self::shared_hosts`].

@@ -1,10 +1,10 @@
 //! The choices that are fixed when a cluster is created: its major version, its locale, and the names of its database and owner.
 
-use super::limits::POSTGRES_MAJORS;
 use super::locale::LocaleChoice;
 use super::names::{check_identifier, is_plain_identifier};
 use super::objects::Kind;
 use super::{ClusterSpec, SpecError};
+use crate::majors;
 
 impl ClusterSpec {
     pub fn locale_choice(&self) -> LocaleChoice<'_> {
@@ -24,9 +24,9 @@ impl ClusterSpec {
     pub(super) fn check_creation(&self) -> Result<(), SpecError> {
         check_identifier(Kind::Database, &self.database)?;
         check_identifier(Kind::Role, &self.owner)?;
-        if let Some(major) = self.postgres.filter(|major| !POSTGRES_MAJORS.contains(major)) {
+        if let Some(major) = self.postgres.filter(|major| !majors::STORED.contains(major)) {
             let why =
-                format!("{major} is not a supported major version; expected {} or later", POSTGRES_MAJORS.start());
+                format!("{major} is not a supported major version; expected {} to {}", majors::OLDEST, majors::NEWEST);
             return Err(SpecError::OutOfBounds { key: "postgres", why });
         }
         self.locale_choice().check()

@@ -1,9 +1,7 @@
-//! The limits on a spec's members, Postgres version, roles, databases and extensions.
+//! The limits on a spec's members, roles, databases and extensions.
 
 /// The most roles, databases and extensions in a spec, each counted separately.
 pub const OBJECTS_MAX: usize = 200;
-/// The major versions that a spec may name. Placement checks whether a host has the version.
-pub const POSTGRES_MAJORS: std::ops::RangeInclusive<u16> = 15..=99;
 
 /// More members than this would slow elections down without adding safety.
 pub const MEMBERS_MAX: u8 = 7;

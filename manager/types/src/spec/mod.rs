@@ -42,7 +42,7 @@ pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
 pub use host_rules::{HostRule, HostRules, LABEL_PREFIX, host_rule_keys, set_host_rule};
 pub use keys::ClusterSpec;
-pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS, READERS_MAX, WARM_MAX};
+pub use limits::{MEMBERS_MAX, OBJECTS_MAX, READERS_MAX, WARM_MAX};
 pub use names::check_name;
 pub use project::DEFAULT_PROJECT;
 pub use resources::{CPU_LIMIT_MIN, SHARE_WEIGHT_MAX};

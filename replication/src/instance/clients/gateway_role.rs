@@ -2,11 +2,11 @@
 //! can read statistics and two columns of `pg_authid`. The grant on those columns exists only in the database `postgres`, so dumps of the
 //! users' databases do not name the role.
 
-use crate::instance::config::reserved_connections::RESERVED_CONNECTIONS_SINCE;
 use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql};
 use crate::instance::connection::role_names::GATEWAY_ROLE;
 use crate::instance::connection::session_options::role_settings;
 use crate::instance::{Instance, InstanceError};
+use pgstead_types::majors;
 use std::sync::atomic::Ordering;
 
 const DOING: &str = "maintain the gateways' role";
@@ -25,9 +25,6 @@ const SETTINGS: [(&str, &str); 5] = [
 
 /// Only members of this role can see the timeline that a standby receives. Without it, no standby counts as fresh.
 const STATISTICS_ROLE: &str = "pg_read_all_stats";
-
-/// From this major version on, a membership can be revoked only in the name of its grantor.
-const GRANTORS_SINCE: u16 = 16;
 
 impl Instance {
     /// Creates or repairs the role on a primary, unless it is there. A failover usually runs no query for that, and a restart one.
@@ -96,10 +93,11 @@ fn grant() -> String {
 fn repair_query(major: u16) -> String {
     let settings = role_settings(major).chain(SETTINGS).map(|(name, value)| format!("('{name}', '{value}')"));
     let settings = settings.collect::<Vec<_>>().join(", ");
-    let grantor = if major >= GRANTORS_SINCE { "format(' GRANTED BY %s CASCADE', grantor::regrole)" } else { "''" };
+    let grantor =
+        if majors::GRANT_OPTIONS.is_in(major) { "format(' GRANTED BY %s CASCADE', grantor::regrole)" } else { "''" };
     let reserved = "pg_use_reserved_connections";
     let ([create, grant, statistics], role) = (creation(), GATEWAY_ROLE);
-    let inherits = if major >= GRANTORS_SINCE { " WITH INHERIT TRUE" } else { "" };
+    let inherits = if majors::GRANT_OPTIONS.is_in(major) { " WITH INHERIT TRUE" } else { "" };
     let mut parts = vec![
         "SELECT 'CREATE DATABASE postgres TEMPLATE template0' WHERE NOT EXISTS (SELECT FROM home)".to_string(),
         "SELECT 'ALTER DATABASE postgres ALLOW_CONNECTIONS true' FROM home WHERE NOT datallowconn".to_string(),
@@ -133,7 +131,7 @@ fn repair_query(major: u16) -> String {
         ),
     ];
     // Older versions keep slots free in the database `postgres` instead. See `reserved_connections`.
-    if major >= RESERVED_CONNECTIONS_SINCE {
+    if majors::RESERVED_CONNECTIONS.is_in(major) {
         parts.push(format!(
             "SELECT 'GRANT {reserved} TO {role} WITH INHERIT TRUE' FROM own WHERE NOT pg_has_role(oid, '{reserved}', 'USAGE')"
         ));

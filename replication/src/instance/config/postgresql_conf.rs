@@ -7,6 +7,7 @@ use super::{archive_script, reserved_connections, sync_standby_names};
 use crate::instance::InstanceConfig;
 use crate::instance::handle::applied_config::{Applied, Follow};
 use pgstead_types::lease::SILENCE_MS_DEFAULT;
+use pgstead_types::majors;
 use pgstead_types::spec::archive;
 use std::path::PathBuf;
 
@@ -126,7 +127,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
         set(name, value);
     }
     set("include_if_exists", &config.data_dir.join(DEFAULTS_FILE).to_string_lossy());
-    if config.major >= 17 {
+    if majors::ALLOW_ALTER_SYSTEM.is_in(config.major) {
         set("allow_alter_system", "off");
     }
     if config.forked {
@@ -147,14 +148,14 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set(crate::tablespaces::ALLOW_IN_PLACE, "on");
     // pgstead needs process titles to distinguish logins in progress from background workers.
     set("update_process_title", "on");
-    if config.major >= 18 {
+    if majors::IDLE_SLOT_TIMEOUT.is_in(config.major) {
         // The slots of repositories, and those that standbys keep for a failover, are always idle and must not be invalidated.
         set("idle_replication_slot_timeout", "0");
     }
-    if config.major < 17 {
+    if !majors::NO_USER_NAMESPACE.is_in(config.major) {
         set("db_user_namespace", "off");
     }
-    if config.major < 16 {
+    if !majors::NO_TRIGGER_FILE.is_in(config.major) {
         // A trigger file would let its creator promote a standby outside of any epoch.
         set("promote_trigger_file", "");
     }

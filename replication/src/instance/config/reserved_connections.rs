@@ -7,6 +7,7 @@
 use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::connection::{process_titles, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
+use pgstead_types::majors;
 use pgstead_types::settings::CONNECTIONS_DEFAULT;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,9 +18,6 @@ const MEMBER_CONNECTIONS: u64 = 4;
 const SUPERUSER_CONNECTIONS: u64 = 3;
 /// With a small `max_connections`, the connections reserved for members are at most `max_connections` divided by this number.
 const SHARE_DIVISOR: u64 = 5;
-
-/// The first major version with `reserved_connections`.
-pub(crate) const RESERVED_CONNECTIONS_SINCE: u16 = 16;
 
 /// Computes `superuser_reserved_connections` and `reserved_connections` from the spec and the standby minimums in `floors`. If the spec has
 /// a value that is not a number, it is left for Postgres to reject.
@@ -36,7 +34,8 @@ pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<
     // pgstead itself connects as a superuser, so the spec cannot remove this reserve.
     let superusers = superusers.max(SUPERUSER_CONNECTIONS.min(max / SHARE_DIVISOR));
     let mut settings = vec![("superuser_reserved_connections", superusers)];
-    if let Some(others) = asked("reserved_connections", 0).filter(|_| config.major >= RESERVED_CONNECTIONS_SINCE) {
+    if let Some(others) = asked("reserved_connections", 0).filter(|_| majors::RESERVED_CONNECTIONS.is_in(config.major))
+    {
         // Postgres does not start unless at least one connection is unreserved.
         let room = max.saturating_sub(superusers + others + 1);
         settings.push(("reserved_connections", others + MEMBER_CONNECTIONS.min(max / SHARE_DIVISOR).min(room)));
@@ -53,9 +52,9 @@ pub struct ClientConnections {
 
 /// An SQL expression for the most connections that clients can have under the running settings.
 fn most(major: u16) -> String {
-    let reserved = match major {
-        RESERVED_CONNECTIONS_SINCE.. => "current_setting('reserved_connections')::int".to_string(),
-        _ => format!("least({MEMBER_CONNECTIONS}, current_setting('max_connections')::int / {SHARE_DIVISOR})"),
+    let reserved = match majors::RESERVED_CONNECTIONS.is_in(major) {
+        true => "current_setting('reserved_connections')::int".to_string(),
+        false => format!("least({MEMBER_CONNECTIONS}, current_setting('max_connections')::int / {SHARE_DIVISOR})"),
     };
     format!(
         "(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - {reserved})"
@@ -65,7 +64,7 @@ fn most(major: u16) -> String {
 /// A query that returns the statements that a primary still needs in order to reserve connections for members.
 pub(crate) fn repair_query(major: u16) -> String {
     let (replication, rewind) = (role_names::REPLICATION_ROLE, role_names::REWIND_ROLE);
-    if major >= RESERVED_CONNECTIONS_SINCE {
+    if majors::RESERVED_CONNECTIONS.is_in(major) {
         return format!(
             "SELECT format('GRANT pg_use_reserved_connections TO %I', rolname) FROM pg_roles \
              WHERE rolname IN ('{replication}', '{rewind}') AND NOT pg_is_in_recovery() \
@@ -102,7 +101,7 @@ impl Instance {
         .join(", ");
         // From Postgres 16 on, all sessions count against the clients' connection limit, which `reserved_connections` sets. Postgres 15 has
         // a per-database limit instead, for which the sessions of pgstead's own roles are not counted.
-        let counts = if self.config().major >= RESERVED_CONNECTIONS_SINCE {
+        let counts = if majors::RESERVED_CONNECTIONS.is_in(self.config().major) {
             "true".to_string()
         } else {
             format!("usename NOT IN ({own})")

@@ -4,6 +4,7 @@
 //!
 //! Postgres refuses a login with an unknown setting, so each setting is listed with the versions that know it.
 
+use pgstead_types::majors;
 use pgstead_types::settings::Settings;
 
 /// The kind of role that logs in, which determines the settings that it may pass.
@@ -105,7 +106,7 @@ pub fn settings(major: u16, who: LoginRole) -> impl Iterator<Item = (&'static st
 pub fn streaming_options(major: u16) -> String {
     let stream = [("tcp_user_timeout", "0"), ("post_auth_delay", "0")];
     let worker = ["statement_timeout", "lock_timeout", "idle_session_timeout", "transaction_timeout"];
-    let worker = worker.into_iter().filter(|_| major >= 17).map(|name| (name, "0"));
+    let worker = worker.into_iter().filter(|_| majors::SLOT_SYNC.is_in(major)).map(|name| (name, "0"));
     stream.into_iter().chain(worker).map(|(name, value)| option(name, value)).collect::<Vec<_>>().join(" ")
 }
 

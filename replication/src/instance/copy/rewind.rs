@@ -16,6 +16,7 @@ use crate::instance::lifecycle::start_stop::{StartAs, ended_at_start};
 use crate::instance::wal::fetch_after_rewind::{fetch_needed_wal, flushed_on, has_needed_wal};
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
+use pgstead_types::majors;
 use pgstead_types::report::{ClientAccess, DataIdentity};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
 use serde::{Deserialize, Serialize};
@@ -95,7 +96,11 @@ impl Instance {
         let reserved_connection = connect_to_source(&self.config(), source).await?;
         mark_partial(&self.config(), "rewind").await?;
         // Before Postgres 17, `pg_rewind` takes the source's folded tablespaces for links, and expects the same of this side.
-        let linked = if config.major < 17 { Some(LinkedTablespaces::unfold(&config).await?) } else { None };
+        let linked = if majors::REWIND_IN_PLACE_TABLESPACES.is_in(config.major) {
+            None
+        } else {
+            Some(LinkedTablespaces::unfold(&config).await?)
+        };
         write_upstream_certificates(&self.config(), source)?;
         drop(reserved_connection);
         let args = [

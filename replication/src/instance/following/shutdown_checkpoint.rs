@@ -1,14 +1,14 @@
 //! Finds out whether WAL ends with a shutdown checkpoint. That record has a fixed length, so its start follows from the end of the WAL.
-//! The layout is that of `xlogrecord.h`, `xlog_internal.h` and `pg_control.h` in Postgres 15 to 18.
+//! The layout is that of `xlogrecord.h`, `xlog_internal.h` and `pg_control.h`.
 
 use pgstead_types::Lsn;
+use pgstead_types::majors::ControlFile;
 use std::io;
 
 const PAGE_BYTES: u64 = 8192;
 const PAGE_HEADER_BYTES: u64 = 24;
 const SEGMENT_HEADER_BYTES: u64 = 40;
-/// A header of 24 bytes, 2 that announce the data, and the struct `CheckPoint`.
-const RECORD_BYTES: usize = 114;
+const RECORD_BYTES: usize = ControlFile::CHECKPOINT_RECORD_BYTES;
 const ALIGNED_RECORD_BYTES: usize = RECORD_BYTES.next_multiple_of(8);
 
 /// The start of the shutdown checkpoint that ends at `end`, if there is one. `read` fills a buffer from one page of WAL.

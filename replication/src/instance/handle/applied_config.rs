@@ -6,6 +6,7 @@
 use super::client_rules_state::ClientRulesState;
 use crate::atomic_files::{self, Survives};
 use crate::instance::InstanceConfig;
+use pgstead_types::majors;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::{ClientAccess, Unfinished, Upstream};
 use pgstead_types::settings::Overrides;
@@ -253,11 +254,11 @@ impl Applied {
 
     /// True if Postgres itself synchronizes logical failover slots to standbys, which it does from version 17.
     pub fn keeps_logical_slots(&self, major: u16) -> bool {
-        self.logical && major >= 17
+        self.logical && majors::SLOT_SYNC.is_in(major)
     }
     /// True if pgstead must copy logical slots to standbys, as Postgres 15 and 16 cannot. See `slots::logical`.
     pub fn copies_logical_slots(&self, major: u16) -> bool {
-        self.logical && major < 17
+        self.logical && !majors::SLOT_SYNC.is_in(major)
     }
 
     /// Updates `consumers_wait` and `slots_settled` before the configuration files are written. Only a member without an upstream blocks

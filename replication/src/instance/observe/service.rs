@@ -9,6 +9,7 @@ use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::{Instance, InstanceError};
 use crate::slowness::stretch;
 use pgstead_types::Tick;
+use pgstead_types::majors;
 use pgstead_types::report::service::Logins;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -62,7 +63,10 @@ impl Instance {
         for role in [OWN_SUPERUSER, SUPERUSER] {
             let mut options = Config::new();
             options.ssl_mode(SslMode::Disable).application_name(APPLICATION_NAME).dbname(database).user(role);
-            options.options(format!("{UNLOGGED} {}", if config.major >= 17 { NO_TRIGGERS } else { "" }));
+            options.options(format!(
+                "{UNLOGGED} {}",
+                if majors::LOGIN_TRIGGERS.is_in(config.major) { NO_TRIGGERS } else { "" }
+            ));
             let stream = dial(&config.socket()).await.ok()?;
             let (client, connection) = match counted(&config, options.connect_raw(stream, NoTls)).await {
                 Ok(session) => session,

@@ -5,6 +5,7 @@ use super::unlogged_tables::count_unlogged;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names::{GATEWAY_ROLE, REWIND_ROLE};
 use crate::instance::{Instance, InstanceError};
+use pgstead_types::majors;
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, PREPARED_NAMED_MAX, SessionsSeen};
 use pgstead_types::slots::SLOTS_SHOWN_MAX;
 
@@ -53,7 +54,7 @@ impl Instance {
 
 /// A query for the logical slots that are expected to survive a change of leader.
 fn logical_slots(major: u16) -> String {
-    let kept = if major >= 17 { "failover" } else { "current_setting('wal_level') = 'logical'" };
+    let kept = if majors::SLOT_SYNC.is_in(major) { "failover" } else { "current_setting('wal_level') = 'logical'" };
     format!(
         "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND {kept} \
          ORDER BY slot_name LIMIT {SLOTS_SHOWN_MAX}"

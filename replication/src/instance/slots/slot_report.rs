@@ -3,6 +3,7 @@
 use super::placeholder_slots::IS_PLACEHOLDER;
 use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::{Instance, InstanceError};
+use pgstead_types::majors;
 use pgstead_types::slots::{SLOTS_SHOWN_MAX, SlotSeen, SlotsSeen};
 use serde::Deserialize;
 
@@ -20,16 +21,16 @@ struct Row {
 
 /// A query that returns all slots as one JSON value. The columns `failover` and `synced` exist from Postgres 17.
 fn statement(major: u16) -> String {
-    let newer = match major {
-        17.. => ", 'failover', failover, 'synced', synced",
+    let newer = match majors::SLOT_SYNC.is_in(major) {
+        true => ", 'failover', failover, 'synced', synced",
         // Before version 17, pgstead copies every persistent logical slot, so each counts as a failover slot.
-        _ => ", 'failover', slot_type = 'logical' AND NOT temporary AND current_setting('wal_level') = 'logical'",
+        false => ", 'failover', slot_type = 'logical' AND NOT temporary AND current_setting('wal_level') = 'logical'",
     };
     // From version 16, a separate column shows that a logical slot was invalidated because its catalog rows or its WAL were removed.
-    let lost = match major {
-        17.. => "(wal_status = 'lost' OR invalidation_reason IS NOT NULL)",
-        16 => "(wal_status = 'lost' OR coalesce(conflicting, false))",
-        _ => "coalesce(wal_status = 'lost', false)",
+    let lost = match () {
+        () if majors::SLOT_SYNC.is_in(major) => "(wal_status = 'lost' OR invalidation_reason IS NOT NULL)",
+        () if majors::STANDBY_DECODING.is_in(major) => "(wal_status = 'lost' OR coalesce(conflicting, false))",
+        () => "coalesce(wal_status = 'lost', false)",
     };
     // Leave placeholder slots, which only reserve room for members' slots, out of the list of slots and out of the slot limit.
     format!(

@@ -23,6 +23,7 @@ use crate::instance::wal::timelines::number_of_segment;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
+use pgstead_types::majors;
 use pgstead_types::report::CleanStop;
 use pgstead_types::upgrades::CarriedSlot;
 use std::io;
@@ -141,7 +142,7 @@ impl CarriedDatabase {
     async fn read(config: &InstanceConfig, new: &NewVersion, database: Database) -> Result<Self, InstanceError> {
         let old = Session::open(config, &database.name).await?;
         let has_statistics =
-            new.major < statistics::CARRIED_BY_PG_UPGRADE_SINCE && statistics::export(&old, config, &database).await?;
+            !majors::UPGRADE_KEEPS_STATISTICS.is_in(new.major) && statistics::export(&old, config, &database).await?;
         let (subscriptions, collations) = (subscriptions::read(&old).await?, collations::used(&old).await?);
         Ok(Self { database, has_statistics, subscriptions, collations })
     }

@@ -10,6 +10,7 @@ use crate::instance::clients::objects::literal;
 use crate::instance::connection::role_names::REWIND_ROLE;
 use crate::instance::restore::data_checks::{OUTDATED, TEXT_INDEXES, search_path_of};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
+use pgstead_types::majors;
 
 /// Lists the tables, beginning with those that lack statistics after an upgrade. Autovacuum never analyzes partitioned tables.
 const TABLES: &str = "SELECT oid::regclass AS name, relowner FROM pg_class c WHERE oid >= 16384 AND relkind IN ('r', 'm', 'p') \
@@ -120,7 +121,7 @@ impl Instance {
 
 async fn create_slot(config: &InstanceConfig, slot: &CarriedSlot) -> Result<(), UpgradeError> {
     let (name, plugin) = (literal(&slot.name), literal(&slot.plugin));
-    let failover = if config.major >= 17 { format!(", {}", slot.failover) } else { String::new() };
+    let failover = if majors::SLOT_SYNC.is_in(config.major) { format!(", {}", slot.failover) } else { String::new() };
     let statement = format!(
         "SELECT pg_create_logical_replication_slot({name}, {plugin}, false, {}{failover}) \
          WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {name})",

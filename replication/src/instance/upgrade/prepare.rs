@@ -12,6 +12,7 @@ use crate::instance::wal::wal_directory::finish_wal_link;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
+use pgstead_types::majors;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -188,7 +189,7 @@ async fn initdb(
     args.extend(wal_directory.await?.map(|directory| format!("--waldir={}", directory.display())));
     match origin.checksums {
         true => args.push("--data-checksums".to_string()),
-        false if staged.major >= 18 => args.push("--no-data-checksums".to_string()),
+        false if majors::CHECKSUMS_BY_DEFAULT.is_in(staged.major) => args.push("--no-data-checksums".to_string()),
         false => {}
     }
     staged.programs().command(Program::Initdb, args).deadline(STEP_TIME_MAX).output().await?;

@@ -6,8 +6,6 @@ use super::session::{Database, Session};
 use crate::instance::clients::objects::literal;
 use crate::instance::{InstanceConfig, InstanceError};
 
-pub(super) const CARRIED_BY_PG_UPGRADE_SINCE: u16 = 18;
-
 /// With these settings, every value is read back as it was written.
 const FORMATS: &str = "SET extra_float_digits = 3; SET datestyle = ISO; SET intervalstyle = postgres; SET lc_monetary = 'C'; \
                        SET array_nulls = on; SET xmloption = content";

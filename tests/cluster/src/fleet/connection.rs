@@ -48,6 +48,7 @@ impl Identity {
             region: "default".into(),
             zone: zone.into(),
             postgres_majors: vec![15],
+            processor: Default::default(),
             pools: vec!["default".into()],
             csr_pem: CertificateParams::new(Vec::new())?.serialize_request(&key)?.pem()?,
             root_pem: Some(root.self_signed(&key)?.pem()),

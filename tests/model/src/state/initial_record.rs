@@ -21,6 +21,8 @@ pub(super) fn initial_record(bounds: &Bounds) -> Record {
         region: "r".into(),
         zone: format!("z{n}"),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: at,

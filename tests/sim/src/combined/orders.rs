@@ -270,7 +270,8 @@ impl Requests<'_> {
 
     fn begin_drill(&mut self, of: &ClusterRecord, recovers: Option<Box<Recovers>>) -> Result<Command, String> {
         let spec = single(&of.spec, self.free_name(of, "drill")?);
-        let cluster = self.new_cluster(of, spec, PlacementRequest::Restore { of: of.id, major: of.postgres_major })?;
+        let restore = PlacementRequest::Restore { of: of.id, major: of.postgres_major, processor: &Default::default() };
+        let cluster = self.new_cluster(of, spec, restore)?;
         let restored = Restored {
             repository: REPOSITORY.into(),
             cluster: of.id,

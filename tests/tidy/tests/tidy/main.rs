@@ -5,5 +5,6 @@ mod documents;
 mod findings;
 mod layers;
 mod links;
+mod majors;
 mod postgres_programs;
 mod sources;

@@ -141,6 +141,8 @@ pub fn found() -> Command {
         region: "local".into(),
         zone: "local".into(),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: vec![15],
         pools: vec![],
         joined_at: WallTime(0),

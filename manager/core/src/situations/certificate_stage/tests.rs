@@ -29,6 +29,8 @@ fn upgraded() -> Deployment {
             region: String::new(),
             zone: String::new(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

@@ -1,6 +1,7 @@
 //! Tests of the plan for a physical import.
 
 use super::*;
+use pgstead_types::majors;
 
 fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
     names.map(str::to_string).into()
@@ -42,6 +43,7 @@ fn the_spec_gets_the_sources_database_owner_version_and_md5_roles() {
 fn each_obstacle_has_its_remedy() {
     for (facts, remedy) in [
         (SourceFacts { major: 14, ..fit() }, "--logical"),
+        (SourceFacts { major: majors::NEWEST + 1, ..fit() }, "upgrade pgstead"),
         (SourceFacts { is_superuser: false, ..fit() }, "--logical"),
         (SourceFacts { relative_tablespaces: names(["fast"]), ..fit() }, "absolute"),
         (SourceFacts { max_wal_senders: 4, ..fit() }, "max_wal_senders"),

@@ -23,6 +23,8 @@ fn lock_out(mut world: World, name: &str) -> World {
         region: "r".into(),
         zone: "z".into(),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: vec![15],
         pools: vec![],
         joined_at: WallTime(0),

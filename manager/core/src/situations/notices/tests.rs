@@ -24,6 +24,8 @@ impl Run {
             region: "local".into(),
             zone: name.into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

@@ -31,6 +31,8 @@ fn spread(regions: &[&str], leader_regions: &[&str]) -> Spread {
             region: region.to_string(),
             zone: name.to_string(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

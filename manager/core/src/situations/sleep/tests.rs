@@ -125,6 +125,8 @@ fn a_lost_node_wakes_the_cluster_only_if_its_member_would_be_replaced() {
             region: "eu".into(),
             zone: "a".into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

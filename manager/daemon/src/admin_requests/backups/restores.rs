@@ -105,7 +105,8 @@ impl NodeBackend {
         warnings.extend(restored_spec::warn_of_absent_settings(&source_spec, &asked));
         let of_backup = Some(&plan.backup.spec).filter(|_| old_major.is_none());
         warnings.extend(of_backup.and_then(|of_backup| restored_spec::warn_of_other_image(&record, of_backup, &spec)));
-        let placement = PlacementRequest::Restore { of: cluster, major: plan.backup.postgres_major };
+        let (major, processor) = (plan.backup.postgres_major, &plan.backup.processor.clone());
+        let placement = PlacementRequest::Restore { of: cluster, major, processor };
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, placement).refused.is_none()).await;

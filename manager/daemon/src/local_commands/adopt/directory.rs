@@ -15,8 +15,6 @@ const HELD: &str = "data";
 const FILES: &str = "files";
 /// The only files at the top of a data directory that belong to the data.
 const DATA_FILES: [&str; 3] = ["PG_VERSION", "backup_label", "tablespace_map"];
-/// The offsets in [`Control::read`] hold up to this version.
-pub const MAJOR_MAX: u16 = 18;
 
 /// The facts of `global/pg_control`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Examines this host's server before anything changes: its directory, its place in the old cluster, and the spec that it amounts to.
 
 use super::context::{Adoption, cannot, follows, refused, state_of};
-use super::directory::{self, Control, MAJOR_MAX};
+use super::directory::{self, Control};
 use super::old_servers::{self, Standbys, unusable};
 use super::patroni::{Member, dynamic_configuration};
 use crate::host::config::PoolDriver;
@@ -12,6 +12,7 @@ use pgstead_cli::{Failure, Screen};
 use pgstead_replication::import::read_facts;
 use pgstead_replication::remote::Remote;
 use pgstead_replication::tablespaces;
+use pgstead_types::majors;
 use pgstead_types::source_facts::SourceFacts;
 use pgstead_types::spec::ClusterSpec;
 use std::path::PathBuf;
@@ -122,8 +123,8 @@ impl Adoption<'_> {
 
     fn check_directory(&self, spec: &ClusterSpec, facts: &SourceFacts, found: &mut Obstacles) -> Result<(), Failure> {
         let (data, shown) = (&self.place.path, self.place.path.display());
-        if facts.major > MAJOR_MAX {
-            found.add(format!("Postgres {} cannot be adopted", facts.major), format!("upgrade pgstead, {IMPORT}"));
+        if facts.major > majors::NEWEST {
+            found.add(format!("Postgres {} cannot be adopted", facts.major), "upgrade pgstead");
         }
         if spec.is_isolated() {
             found.add("an adopted member runs as plain processes", "change the runtime after the adoption");

@@ -7,6 +7,7 @@ use pgstead_backups::{
 use pgstead_cli::{LocationArgs, Output, TargetArgs};
 use pgstead_types::backups::Target;
 use pgstead_types::{BackupId, Bytes};
+use pgstead_types::{Processor, majors};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -104,6 +105,7 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
                 "position": plan.stop.lsn,
                 "timeline": plan.stop.timeline,
                 "postgres_major": plan.backup.postgres_major,
+                "processor": plan.backup.processor,
                 "settings": settings.applied,
                 "settings_commented_out": settings.commented_out,
             })
@@ -124,7 +126,17 @@ fn describe(args: &FetchArgs, plan: &Plan, settings: &FetchedSettings) -> String
         let names: Vec<&str> = settings.commented_out.keys().map(String::as_str).collect();
         text += &format!("These settings of the cluster are only comments in postgresql.conf: {}.\n", names.join(", "));
     }
-    let major = plan.backup.postgres_major;
+    let (major, processor) = (plan.backup.postgres_major, &plan.backup.processor);
+    if *processor != Processor::OWN {
+        text += &format!(
+            "Start it only on a host with the processor {processor}. On this one, some indexes would miss rows.\n"
+        );
+    }
+    if !majors::KNOWN.contains(&major) {
+        text += &format!(
+            "pgstead does not know Postgres {major}. Set the limits in postgresql.conf as pg_controldata shows them.\n"
+        );
+    }
     text += &format!("Next, as the directory's owner and with Postgres {major}: pg_ctl -D {shown} start\n");
     text
 }

@@ -13,6 +13,7 @@ use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::UpstreamSource;
 use pgstead_replication::instance::{Bootstrap, Seeded, StartAs};
 use pgstead_replication::{AnyInstance, InstanceError};
+use pgstead_types::majors;
 use pgstead_types::record::{ClusterRecord, Leadership, MemberRecord, Restored};
 use pgstead_types::report::{PostgresSeen, PromiseAnswer, Upstream};
 use pgstead_types::{Bytes, Epoch, MemberId, SnapshotId, Step};
@@ -291,7 +292,10 @@ impl Executor<'_> {
         let asked = self.instance.config().logical_replication || self.instance.is_logical().await;
         let is_cascaded = cluster.relay_of(self.member).is_some();
         let leader = cluster.leadership.leader().filter(|leader| *leader != self.member && cluster.is_confirmed());
-        let Some(leader) = leader.filter(|_| asked && !is_cascaded && cluster.postgres_major < 17) else { return };
+        let Some(leader) = leader.filter(|_| asked && !is_cascaded && !majors::SLOT_SYNC.is_in(cluster.postgres_major))
+        else {
+            return;
+        };
         let copied = async {
             let source = self.source(Upstream::of(leader, cluster.epoch))?;
             Ok::<_, SetupError>(self.instance.copy_slots(&source).await?)

@@ -12,6 +12,7 @@ use crate::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Consumer;
+use pgstead_types::majors;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
 use pgstead_types::slots::{SlotsSeen, WalBudget};
@@ -127,7 +128,10 @@ impl SlotWatch {
             }
         }
         let (context, instance, cluster) = (turn.context.clone(), turn.instance.clone(), Arc::new(cluster.clone()));
-        if cluster.postgres_major < 17 && seen.as_standby().is_some() && self.copying.is_due(Duration::ZERO) {
+        if !majors::SLOT_SYNC.is_in(cluster.postgres_major)
+            && seen.as_standby().is_some()
+            && self.copying.is_due(Duration::ZERO)
+        {
             let (context, instance, cluster, member) =
                 (context.clone(), instance.clone(), cluster.clone(), seen.member);
             self.copying.start(None, async move {
@@ -261,7 +265,7 @@ async fn maintain_logical(
     instance.ensure_placeholder_slots().await?;
     match seen.as_primary() {
         Some(_) => Ok(instance.ensure_consumer_role(consumer(cluster).as_ref()).await?),
-        None if cluster.postgres_major < 17 => Ok(()),
+        None if !majors::SLOT_SYNC.is_in(cluster.postgres_major) => Ok(()),
         None => make_room_for_copies(context, instance, cluster, seen.member).await,
     }
 }

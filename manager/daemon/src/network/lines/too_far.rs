@@ -35,6 +35,8 @@ mod tests {
             region: region.into(),
             zone: "z".into(),
             labels: Default::default(),
+            client_address: None,
+            processor: Default::default(),
             postgres_majors: vec![15],
             pools: vec![],
             joined_at: WallTime(0),

@@ -15,7 +15,7 @@ use crate::record::state::cluster::Lifecycle;
 use crate::record::state::event_data::{EventData, Evidence};
 use crate::record::{
     ACCESS, CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, NodeService, OPERATOR, OperationKind, OperationRecord,
-    OperationState, RIGHTS, RUNTIMES, Record, Standing,
+    OperationState, RIGHTS, RUNTIMES, Record, SITES, Standing,
 };
 use crate::time::WallTime;
 use crate::webhooks::recorded::WebhookChange;
@@ -185,6 +185,7 @@ impl Record {
             Command::BeginRuntimes { .. } => self.begin_format(RUNTIMES),
             Command::BeginRights { .. } => self.begin_format(RIGHTS),
             Command::BeginOperator { .. } => self.begin_format(OPERATOR),
+            Command::BeginSites { .. } => self.begin_format(SITES),
             Command::Pause { at, cluster, change } => self.change_pause(*at, *cluster, change)?,
             Command::Maintenance { at, node, step } => self.change_maintenance(*at, *node, *step)?,
             Command::Image { at, change } => self.change_images(*at, change)?,

@@ -5,7 +5,7 @@ use crate::network::settings::NetworkChange;
 use crate::projects::ProjectChange;
 use crate::record::command::Command;
 use crate::record::refusal::{Refusal, conflict};
-use crate::record::{CONSOLE, FLEET, MOVING, OPERATOR, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS};
+use crate::record::{CONSOLE, FLEET, MOVING, OPERATOR, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS, SITES};
 use crate::time::WallTime;
 
 impl Command {
@@ -21,6 +21,7 @@ impl Command {
             RUNTIMES => Self::BeginRuntimes { at },
             RIGHTS => Self::BeginRights { at },
             OPERATOR => Self::BeginOperator { at },
+            SITES => Self::BeginSites { at },
             _ => return None,
         })
     }
@@ -30,6 +31,11 @@ impl Command {
     pub fn format_needed(&self) -> Option<(u32, &'static str)> {
         Some(match self {
             Self::Image { .. } => (RUNTIMES, "an image"),
+            Self::UpdateNode { node, .. } | Self::AdmitNode { node, .. } | Self::AdmitNodeWithKey { node, .. }
+                if node.client_address.is_some() || !node.processor.is_default() =>
+            {
+                (SITES, "a node with an address for clients, or with another processor than x86_64")
+            }
             Self::UpdateNode { node, .. } if !node.labels.is_empty() => (OPERATOR, "a node with labels"),
             Self::Network { change: NetworkChange::SetBalancer { .. }, .. } => (OPERATOR, "support for balancers"),
             Self::Project {

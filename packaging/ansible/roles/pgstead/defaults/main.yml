@@ -4,7 +4,7 @@ pgstead_port: 7480
 pgstead_region: default
 pgstead_zone: default
 pgstead_more_config: ""
-pgstead_postgres_packages: [postgresql-15]
+pgstead_postgres_packages: [postgresql]
 pgstead_spec: ""
 pgstead_apply_options: []
 pgstead_admin_host: "{{ pgstead_first_host }}"

@@ -6,13 +6,12 @@ use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
 use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_types::Secret;
+use pgstead_types::majors;
 use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
 use pgstead_types::spec::clients::ClientRules;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this major version on, each grant of a role has its own `INHERIT` option.
-const GRANT_OPTIONS_SINCE: u16 = 16;
 /// The most roles with host access that are listed, because their names go into every report and into one finding.
 const HOST_ACCESS_MAX: usize = 20;
 
@@ -76,7 +75,7 @@ pub async fn create_role(
 }
 
 pub fn grant(major: u16, granted: &str, member: &str) -> String {
-    let inherit = if major >= GRANT_OPTIONS_SINCE { " WITH INHERIT TRUE" } else { "" };
+    let inherit = if majors::GRANT_OPTIONS.is_in(major) { " WITH INHERIT TRUE" } else { "" };
     format!("GRANT {} TO {}{inherit}", name(granted), name(member))
 }
 

@@ -15,6 +15,7 @@ use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Lsn;
+use pgstead_types::majors;
 use pgstead_types::slots::can_copy_slots;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -133,7 +134,7 @@ impl Instance {
     /// are kept.
     pub async fn copy_slots(&self, source: &UpstreamSource) -> Result<Vec<String>, InstanceError> {
         let config = self.config();
-        if config.major >= 17 {
+        if majors::SLOT_SYNC.is_in(config.major) {
             return Ok(Vec::new());
         }
         let identity = self.present_data().await?;

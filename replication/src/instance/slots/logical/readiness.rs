@@ -4,6 +4,7 @@
 //! they are gone. So a copy is ready only after the leader was observed to retain them, and only under that leader
 //! (`docs/decisions/0026-logical-slots.md`).
 
+use pgstead_types::majors;
 use pgstead_types::report::Upstream;
 use pgstead_types::{Incarnation, Lsn};
 use serde::{Deserialize, Serialize};
@@ -78,7 +79,11 @@ impl Leader {
 
 /// A query that returns each persistent logical slot as a JSON object.
 pub fn logical_slots(major: u16) -> String {
-    let lost = if major >= 16 { "wal_status = 'lost' OR coalesce(conflicting, false)" } else { "wal_status = 'lost'" };
+    let lost = if majors::STANDBY_DECODING.is_in(major) {
+        "wal_status = 'lost' OR coalesce(conflicting, false)"
+    } else {
+        "wal_status = 'lost'"
+    };
     format!(
         "SELECT json_build_object('name', slot_name, 'what', json_build_array(database, plugin, two_phase), \
            'confirmed', coalesce(confirmed_flush_lsn, '0/0')::text, 'restart', coalesce(restart_lsn, '0/0')::text, \
@@ -139,7 +144,7 @@ impl Readiness {
     /// True if this slot is dropped when the leader has no such slot. On Postgres 16, a slot left from this member's time as leader may be
     /// the last copy and is kept. On 15 it is dropped too, as a promotion would drop it anyway.
     pub fn is_dropped_without_original(&self, major: u16) -> bool {
-        !self.left || major < 16
+        !self.left || !majors::STANDBY_DECODING.is_in(major)
     }
 }
 

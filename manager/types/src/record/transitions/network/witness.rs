@@ -137,6 +137,8 @@ fn as_node(witness: &WitnessRecord) -> NodeRecord {
         region: witness.region.clone(),
         zone: witness.zone.clone(),
         labels: Default::default(),
+        client_address: None,
+        processor: Default::default(),
         postgres_majors: Vec::new(),
         pools: Vec::new(),
         joined_at: witness.joined_at,
