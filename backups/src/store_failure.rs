@@ -2,6 +2,7 @@
 //!
 //! The library keeps its error types private, so their texts are read. An answer's XML is never shown: it may repeat a session token.
 
+use crate::bucket::conditional_writes::NoConditionalWrites;
 use crate::bucket::host_key::NoKey;
 use crate::error::Error;
 use rustix::io::Errno;
@@ -24,13 +25,17 @@ impl Answer {
     pub fn of(error: &object_store::Error) -> Option<Self> {
         let text = error.to_string();
         let (status, body) = text.split_once("non-2xx status code: ")?.1.split_once(':')?;
+        Some(Self::parse(status, body))
+    }
+
+    fn parse(status: &str, body: &str) -> Self {
         let element = |name: &str| -> String {
             let inner = body.split_once(&format!("<{name}>")).and_then(|(_, rest)| rest.split('<').next());
             // Azure adds lines with the request's id and time.
             let line = inner.and_then(|inner| inner.trim().lines().next()).unwrap_or_default();
             line.trim().trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX).collect()
         };
-        Some(Self { status: status.to_string(), code: element("Code"), message: element("Message") })
+        Self { status: status.to_string(), code: element("Code"), message: element("Message") }
     }
 
     /// A 403 with another code may be about the key or the clock, or come from a proxy. That proves nothing about the right to
@@ -74,20 +79,24 @@ impl Answer {
         }
     }
 
-    fn explained(&self) -> String {
+    fn explained(&self, remedy: &str) -> String {
         let details: Vec<&str> =
             [&self.code, &self.message].into_iter().map(String::as_str).filter(|text| !text.is_empty()).collect();
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(": ")) };
-        format!("the store answered {}{details}; {}", self.status, self.remedy())
+        format!("the store answered {}{details}; {remedy}", self.status)
     }
 }
 
 pub fn failure(doing: &'static str, name: &str, error: object_store::Error) -> Error {
     let causes = || std::iter::successors(Some(&error as &(dyn StdError + 'static)), |&cause| cause.source());
+    if let Some(refusal) = causes().find_map(|cause| cause.downcast_ref::<NoConditionalWrites>()) {
+        let answer = Answer::parse("501 Not Implemented", refusal.body.expose());
+        return Error::Refused(answer.explained("use a store with conditional writes (If-None-Match)"));
+    }
     let errno = causes().find_map(|cause| Errno::from_io_error(cause.downcast_ref()?));
     let (why, is_denial) = match (causes().find_map(|cause| cause.downcast_ref::<NoKey>()), Answer::of(&error)) {
         (Some(no_key), _) => (no_key.to_string(), false),
-        (None, Some(answer)) => (answer.explained(), answer.is_denial(doing)),
+        (None, Some(answer)) => (answer.explained(answer.remedy()), answer.is_denial(doing)),
         (None, None) => {
             let root = causes().last().map(ToString::to_string).unwrap_or_default();
             let is_forbidden = matches!(

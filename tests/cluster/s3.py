@@ -17,11 +17,16 @@ from werkzeug.serving import make_server
 logging.disable()
 s3 = DomainDispatcherApplication(create_backend_app)
 unreadable = None
+refused_writes: set[str] = set()
 
 
 def refusal(request: Request) -> tuple[int, str] | None:
     """The status and the error code, if the request is refused for its access key or its form."""
     key = request.headers.get("Authorization", "").partition("Credential=")[2].partition("/")[0]
+    # A repeated write passes, so a client that repeats it does not report the refusal.
+    if key == "unconditional" and "If-None-Match" in request.headers and request.path not in refused_writes:
+        refused_writes.add(request.path)
+        return 501, "NotImplemented"
     rules = [
         ("delete" in request.args, 501, "NotImplemented"),
         (key == "wrong", 403, "SignatureDoesNotMatch"),

@@ -3,6 +3,7 @@
 
 pub mod azure;
 mod command;
+pub mod conditional_writes;
 mod connection;
 pub mod google;
 pub mod host_key;

@@ -1,9 +1,11 @@
 //! Builds the S3 client for a location.
 
+use super::conditional_writes::StopAt501;
 use super::connection::{Connector, REQUEST_TIME_MAX, calc_endpoint, cannot_build, install_crypto, retries};
 use super::host_key::{KeySource, Login};
 use crate::error::Result;
 use object_store::aws::{AmazonS3Builder, AwsCredential, Checksum};
+use object_store::client::ReqwestConnector;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, CredentialProvider, ObjectStore};
@@ -28,9 +30,11 @@ pub fn open(location: &Location, bucket: &str, prefix: &str, key: AccessKey<'_>)
         loopback_name = url.domain().filter(|name| name.ends_with(".localhost")).map(str::to_string);
         builder = builder.with_endpoint(endpoint).with_allow_http(url.scheme() == "http");
     }
-    if location.ca_pem.is_some() || loopback_name.is_some() {
-        builder = builder.with_http_connector(Connector::new(location, loopback_name.as_deref())?);
-    }
+    builder = if location.ca_pem.is_some() || loopback_name.is_some() {
+        builder.with_http_connector(StopAt501(Connector::new(location, loopback_name.as_deref())?))
+    } else {
+        builder.with_http_connector(StopAt501(ReqwestConnector::default()))
+    };
     let prefix = Path::parse(prefix).ok().filter(|_| location.literal_prefix).unwrap_or_else(|| prefix.into());
     Ok(Box::new(PrefixStore::new(builder.build().map_err(cannot_build)?, prefix)))
 }

@@ -65,9 +65,15 @@ async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> 
     use_every_request(&bed, &port).await?;
 
     let update = "repository update far --credentials-file @/s3";
+    let add = format!(
+        "repository add new --url s3://backups/new --endpoint http://127.0.0.1:{port} --credentials-file @/s3 --no-encryption"
+    );
+    let unconditional = "501 Not Implemented (NotImplemented); use a store with conditional writes";
     for (key, line, why) in [
         ("wrong", update, "(SignatureDoesNotMatch); check the secret access key"),
         ("reader", update, "cannot write"),
+        ("unconditional", update, unconditional),
+        ("unconditional", add.as_str(), unconditional),
         ("busy", format!("{update} --append-only").as_str(), "SlowDown"),
         ("hosted", "repository update old --credentials-file @/s3", "with --virtual-hosted"),
     ] {
@@ -75,6 +81,8 @@ async fn a_bucket_works_with_any_addressing_and_a_key_that_the_hosts_renew() -> 
         bed.expect_refusal(line, why).await?;
     }
     bed.run_command(update).await?;
+    bed.use_key("deleter")?;
+    bed.run_command(&add).await?;
 
     let temporary =
         |token: &str| format!("aws_access_key_id=temporary\naws_secret_access_key=s\naws_session_token={token}");
