@@ -77,7 +77,13 @@ pub(super) fn has_groups(claims: &Value, provider: &Provider) -> bool {
 }
 
 pub(super) fn is_complete(claims: &Value, provider: &Provider) -> bool {
-    has_groups(claims, provider) && name(claims).is_some()
+    has_groups(claims, provider) && name(claims).is_some() && !has_unverified_group(claims, provider)
+}
+
+/// An address may stand for a group. It gives a role then, so the provider's silence about it is not enough.
+fn has_unverified_group(claims: &Value, provider: &Provider) -> bool {
+    let is_verified = claims["email_verified"] == true || claims["email_verified"] == "true";
+    provider.groups_claim == "email" && has_groups(claims, provider) && !is_verified
 }
 
 /// The claims of the ID token win.
@@ -96,6 +102,11 @@ pub(super) fn person(claims: &Value, provider: &Provider) -> Result<Person, Stri
     let is_plain =
         |subject: &&str| (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(char::is_control);
     let subject = claims["sub"].as_str().filter(is_plain).ok_or("it has no valid claim sub")?;
+    if has_unverified_group(claims, provider) {
+        let why =
+            "its e-mail address is not marked as verified, so it gives no role; verify the address at the provider";
+        return Err(why.to_string());
+    }
     let groups = groups(claims, &provider.groups_claim);
     if groups.is_none() && claims["_claim_names"].get(provider.groups_claim.as_str()).is_some() {
         let why = "it only links to the person's groups, as there are too many; let the provider send only the client's groups";
@@ -144,6 +155,18 @@ mod tests {
         let linked = json!({ "sub": "7", "_claim_names": { "groups": "src1" } });
         assert!(read(&linked, "groups").unwrap_err().contains("too many"));
         assert!(read(&json!({ "sub": "a\nb" }), "groups").is_err());
+    }
+
+    #[test]
+    fn only_a_verified_address_is_a_group() {
+        let claims = |verified: &Value| json!({ "sub": "7", "email": "ada@example.com", "email_verified": verified, "hd": "example.com" });
+        for verified in [json!(true), json!("true")] {
+            assert_eq!(read(&claims(&verified), "email").unwrap().1.unwrap(), ["ada@example.com"]);
+        }
+        for verified in [json!(false), json!("false"), Value::Null] {
+            assert!(read(&claims(&verified), "email").unwrap_err().contains("not marked as verified"), "{verified}");
+            assert_eq!(read(&claims(&verified), "hd").unwrap().1.unwrap(), ["example.com"]);
+        }
     }
 
     #[test]
