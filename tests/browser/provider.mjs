@@ -1,6 +1,6 @@
 // A real OpenID Connect provider on loopback, for single_sign_on.py: the certified `oidc-provider` with a few people.
 //
-// Usage: node provider.mjs DIRECTORY CLIENT_SECRET_FILE REDIRECT_URI...
+// Usage: node provider.mjs DIRECTORY CLIENT_SECRET_FILE TERMINAL_SECRET_FILE REDIRECT_URI...
 //
 // The directory has server.crt and server.key. The provider prints its issuer, and ends with its standard input.
 // Each line of that input is a JSON object that replaces `mode`, and is answered by a line.
@@ -15,8 +15,9 @@ import { pathToFileURL } from "node:url";
 const installed = createRequire(new URL("../../target/browser/", import.meta.url));
 const { default: Provider } = await import(pathToFileURL(installed.resolve("oidc-provider")));
 
-const [directory, secretFile, ...redirectUris] = process.argv.slice(2);
-const secret = readFileSync(secretFile, "utf8").replace("\ufeff", "").trim();
+const [directory, secretFile, terminalSecretFile, ...redirectUris] = process.argv.slice(2);
+const [secret, terminalSecret] = [secretFile, terminalSecretFile].map((file) => readFileSync(file, "utf8").replace("\ufeff", "").trim());
+const DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code";
 const GROUPS = { ada: ["dba"], bob: ["staff", "/teams/shop"], mallory: ["guests"] };
 const KINDS = {
   RS256: ["rsa", { modulusLength: 2048 }],
@@ -33,7 +34,7 @@ let algorithm, key, kid, provider, answer;
 const page = (body) => `<!doctype html><html lang="en"><title>Provider</title><main>${body}</main></html>`;
 const client = (more) => ({
   redirect_uris: redirectUris,
-  grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
+  grant_types: ["authorization_code", DEVICE_GRANT],
   id_token_signed_response_alg: algorithm,
   ...more,
 });
@@ -44,6 +45,9 @@ function start(issuer, wanted) {
     clients: [
       client({ client_id: "pgstead", client_secret: secret }),
       client({ client_id: "public", token_endpoint_auth_method: "none" }),
+      // Each of these has only one flow, as at Google. Neither may ask for the listed scope `groups`, as at Keycloak.
+      client({ client_id: "web", client_secret: secret, grant_types: ["authorization_code"], scope: "openid profile email" }),
+      client({ client_id: "terminal", client_secret: terminalSecret, grant_types: [DEVICE_GRANT], response_types: [], scope: "openid profile email" }),
     ],
     jwks: { keys: [{ ...key.export({ format: "jwk" }), kid }] },
     cookies: { keys: ["only for tests"] },

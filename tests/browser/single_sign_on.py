@@ -49,7 +49,8 @@ def real_provider(urls):
         words = f"openssl {new_key} -subj /CN={name} -keyout {name}.key -out {name}.crt {more}".split()
         subprocess.run(words, cwd=HERE, check=True, capture_output=True)
     (HERE / "secret").write_bytes(f"\ufeff{SECRET}\r\n".encode())
-    words = ["node", Path(__file__).with_name("provider.mjs"), HERE, HERE / "secret"]
+    (HERE / "terminal-secret").write_text("marked-secret-of-terminals\n")
+    words = ["node", Path(__file__).with_name("provider.mjs"), HERE, HERE / "secret", HERE / "terminal-secret"]
     words += [f"{url}/ui/login/callback" for url in urls]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
         yield Provider(program)
@@ -250,6 +251,45 @@ def use_a_terminal(browser, provider, urls):
     fails(REFUSED, "pgstead access login", "status", *ada)
 
 
+def use_two_clients(browser, provider, url):
+    """Each client has one flow, and lacks the scope `groups`. So the address is the group."""
+    login = ["access", "login", "--profile", str(HERE / "ada.json")]
+    web = enable_words(provider, "--client-id", "web", "--client-secret-file", str(HERE / "secret"))
+    terminal = ["--terminal-client-id", "terminal", "--terminal-client-secret-file", str(HERE / "terminal-secret")]
+    by_address = ["--no-groups-scope", "--groups-claim", "email"]
+    pgstead(*web, *by_address)
+    fails(REFUSED, "the provider has refused the login", *login)
+
+    assert "Terminals use the client terminal" in pgstead(*web, *terminal)
+    fails(REFUSED, "--no-groups-scope", *login)
+    tab = Tab(browser)
+    tab.page.goto(f"{url}/ui/login/sso")
+    expect_refusal(tab, "--no-groups-scope")
+    tab.page.close()
+
+    pgstead("access", "sso", "map", "ada@example.com", "--role", "operator")
+    for client in [["--terminal-client-id", "public"], terminal]:
+        pgstead(*web, *client, *by_address)
+        code, said = log_in_from_terminal(browser, "ada")
+        assert code == 0 and "role operator" in said, said
+    tab = sign_in(browser, url, "ada")
+    expect_in(tab, "sso:ada@example.com operator")
+    tab.page.close()
+
+    provider.set(claims={"aud": "web"})
+    code, said = log_in_from_terminal(browser, "ada")
+    assert code == REFUSED and "another client than terminal" in said, said
+    for claims, text in [
+        ({"aud": "terminal"}, "another client than web"),
+        ({"email_verified": False}, "not marked as verified"),
+    ]:
+        provider.set(claims=claims)
+        tab = sign_in(browser, url, "ada")
+        expect_refusal(tab, text)
+        tab.page.close()
+    provider.set()
+
+
 def keep_the_secret(urls):
     pgstead("report", "--save", str(HERE / "report.tar.gz"))
     with tarfile.open(HERE / "report.tar.gz") as report:
@@ -292,6 +332,7 @@ def main(urls):
         use_the_console(browser, urls)
         refuse_bad_tokens(browser, provider, urls[0])
         use_a_terminal(browser, provider, urls)
+        use_two_clients(browser, provider, urls[0])
         keep_the_secret(urls)
         outlive_the_controller(browser, provider, urls)
 

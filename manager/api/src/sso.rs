@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 /// The provider sends a browser back to this path of the console.
 pub const CALLBACK_PATH: &str = "/ui/login/callback";
 
+/// The remedy for the provider's error `invalid_scope`. A browser gets that error in the console, and a terminal from the controller.
+pub const INVALID_SCOPE_REMEDY: &str = "an admin must allow the client its scopes at the provider, or run `pgstead access sso enable` again \
+                                        with --no-groups-scope or with another --scope";
+
 /// Each call has a time limit, and keeps nothing for the next one.
 #[async_trait]
 pub trait ProviderService: Send + Sync {
@@ -48,6 +52,13 @@ pub struct SsoBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub client_secret: Option<Secret>,
+    /// The client for logins from a terminal, by the device flow. If absent, `client_id` serves them too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terminal_client_id: Option<String>,
+    /// Absent if the client for terminals is public.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub terminal_client_secret: Option<Secret>,
     /// The only CAs that may vouch for the provider. If absent, those of the controller's host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_pem: Option<String>,
@@ -57,6 +68,9 @@ pub struct SsoBody {
     /// Requested besides `openid`, `profile`, `email`, and `groups` if the provider has that scope.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
+    /// Leaves out the scope `groups`, unless `scopes` has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_groups_scope: bool,
     /// How long a login lasts, at most `7d`. If absent, `12h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<String>,
@@ -74,7 +88,7 @@ pub struct GroupBody {
     pub projects: Vec<String>,
 }
 
-/// The settings of single sign-on, without the client's secret.
+/// The settings of single sign-on, without the clients' secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SsoView {
     /// `null` while single sign-on is off.
@@ -91,9 +105,16 @@ pub struct ProviderView {
     pub issuer: String,
     pub client_id: String,
     pub has_client_secret: bool,
+    /// `null` if `client_id` serves terminals too.
+    #[serde(default)]
+    pub terminal_client_id: Option<String>,
+    #[serde(default)]
+    pub has_terminal_client_secret: bool,
     pub has_own_ca: bool,
     pub groups_claim: String,
     pub scopes: Vec<String>,
+    #[serde(default)]
+    pub no_groups_scope: bool,
     /// How long a login lasts.
     pub ttl_s: u64,
 }

@@ -20,7 +20,7 @@ use pgstead_api::LoginView;
 use pgstead_api::console::{authority, cookies};
 use pgstead_api::origin::Origin;
 use pgstead_api::percent::encode;
-use pgstead_api::sso::{BegunLoginView, CALLBACK_PATH};
+use pgstead_api::sso::{BegunLoginView, CALLBACK_PATH, INVALID_SCOPE_REMEDY};
 use pgstead_api::view::AccessTokenView;
 use pgstead_types::{Secret, WallTime};
 use serde::de::DeserializeOwned;
@@ -103,7 +103,11 @@ async fn come_back(State(console): State<Console>, Query(returned): Query<Return
     let refuse = |status: StatusCode, why: &str| refusal(&console, status, begun.next.as_deref(), why);
     let Some(code) = &returned.code else {
         let said = returned.error_description.as_deref().or(returned.error.as_deref()).unwrap_or("it gave no reason");
-        return refuse(StatusCode::UNAUTHORIZED, &format!("the provider has refused the login ({said})"));
+        let mut why = format!("the provider has refused the login ({said})");
+        if returned.error.as_deref() == Some("invalid_scope") {
+            why = format!("{why}; {INVALID_SCOPE_REMEDY}");
+        }
+        return refuse(StatusCode::UNAUTHORIZED, &why);
     };
     let body = json!({ "secret": begun.secret, "code": code, "redirect_uri": redirect_uri(&request), "project": begun.project });
     let login: LoginView = match ask(&console, &request, "/v1/login/finish", &body).await {

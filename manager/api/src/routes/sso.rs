@@ -9,9 +9,9 @@ use crate::servers::servers_of;
 use crate::sso::{CALLBACK_PATH, GroupBody, GroupView, ProviderView, SsoBody, SsoView};
 use axum::Json;
 use axum::extract::State;
-use pgstead_types::access::sso::{Grant, Provider, SsoChange};
+use pgstead_types::access::sso::{Grant, Provider, SITES_OPTIONS, SsoChange, TerminalClient};
 use pgstead_types::access::tokens::{AccessChange, Role};
-use pgstead_types::record::{OPERATOR, Record};
+use pgstead_types::record::{OPERATOR, Record, SITES};
 use pgstead_types::webhooks::url::WebhookUrl;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
@@ -41,6 +41,9 @@ async fn show(State(app): State<App>) -> Json<SsoView> {
 async fn enable(State(app): State<App>, caller: Caller, Body(body): Body<SsoBody>) -> Result<Json<SsoView>, Problem> {
     let provider = provider_of(body).map_err(|why| Problem::new(Code::Invalid, why))?;
     let warnings = app.access().provider().check(&provider).await?;
+    if provider.needs_sites_format() {
+        app.require_format(SITES, SITES_OPTIONS).await?;
+    }
     let Json(mut view) = change(&app, &caller, SsoChange::Enable { provider }).await?;
     view.warnings.extend(warnings);
     Ok(Json(view))
@@ -111,9 +114,12 @@ fn view(record: &Record) -> SsoView {
         issuer: held.issuer.clone(),
         client_id: held.client_id.clone(),
         has_client_secret: held.client_secret.is_some(),
+        terminal_client_id: held.terminal_client.as_ref().map(|client| client.id.clone()),
+        has_terminal_client_secret: held.terminal_client.as_ref().is_some_and(|client| client.secret.is_some()),
         has_own_ca: held.ca_pem.is_some(),
         groups_claim: held.groups_claim.clone(),
         scopes: held.scopes.clone(),
+        no_groups_scope: held.no_groups_scope,
         ttl_s: held.ttl_s,
     });
     let groups = sso.iter().flat_map(|sso| &sso.groups).map(|(group, grant)| GroupView {
@@ -137,6 +143,15 @@ fn provider_of(body: SsoBody) -> Result<Provider, String> {
     }
     check_text("the client id", &body.client_id)?;
     body.client_secret.iter().try_for_each(|secret| check_text("the client secret", secret.expose()))?;
+    let terminal_client = match (body.terminal_client_id, body.terminal_client_secret) {
+        (Some(id), secret) => {
+            check_text("the terminal client id", &id)?;
+            secret.iter().try_for_each(|secret| check_text("the terminal client secret", secret.expose()))?;
+            Some(TerminalClient { id, secret })
+        }
+        (None, Some(_)) => return Err("terminal_client_secret needs terminal_client_id; give both".into()),
+        (None, None) => None,
+    };
     let groups_claim = body.groups_claim.unwrap_or_else(|| "groups".to_string());
     check_text("the groups claim", &groups_claim)?;
     body.scopes.iter().try_for_each(|scope| check_text("a scope", scope))?;
@@ -158,9 +173,11 @@ fn provider_of(body: SsoBody) -> Result<Provider, String> {
         issuer: body.issuer,
         client_id: body.client_id,
         client_secret: body.client_secret,
+        terminal_client,
         ca_pem: body.ca_pem,
         groups_claim,
         scopes: body.scopes,
+        no_groups_scope: body.no_groups_scope,
         ttl_s: ttl.as_secs(),
         stamp: uuid::Uuid::now_v7().to_string(),
     })

@@ -5,6 +5,7 @@ use super::{Answer, router};
 use crate::Backend;
 use crate::fake::{Fake, TOKEN};
 use axum::Router;
+use pgstead_types::record::SITES;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -80,6 +81,23 @@ async fn the_audit_names_the_person_and_a_revocation_by_name_ends_every_login() 
 }
 
 #[tokio::test]
+async fn a_client_for_terminals_begins_its_format_and_is_shown_without_its_secret() {
+    let (fake, api) = enabled().await;
+    assert!(!fake.record().has_format(SITES));
+    let mut body = json!({ "issuer": "https://id.example", "client_id": "pgstead", "terminal_client_id": "pgstead" });
+    for secret in [None, Some("hunter2")] {
+        body["terminal_client_secret"] = json!(secret);
+        let answer = ask(&api, TOKEN, "PUT /v1/sso", &body, &[]).await;
+        assert!(answer.status.is_success() && !answer.text.contains("hunter2"), "{}", answer.text);
+        let view = answer.json();
+        assert_eq!(view["provider"]["terminal_client_id"], "pgstead");
+        assert_eq!(view["provider"]["has_terminal_client_secret"], secret.is_some());
+    }
+    assert!(fake.record().has_format(SITES));
+    assert!(!format!("{:?}", fake.record().events).contains("hunter2"));
+}
+
+#[tokio::test]
 async fn settings_that_cannot_work_are_refused_without_their_values() {
     let (_fake, api) = enabled().await;
     for (field, value) in [
@@ -87,6 +105,8 @@ async fn settings_that_cannot_work_are_refused_without_their_values() {
         ("issuer", json!("https://me:hunter2@id.example")),
         ("issuer", json!("https://id.example/.well-known/openid-configuration")),
         ("client_secret", json!("hunter2\n")),
+        ("terminal_client_id", json!("hunter2\n")),
+        ("terminal_client_secret", json!("hunter2")),
         ("ca_pem", json!("hunter2")),
         ("scopes", json!(["hunter2 more"])),
         ("ttl", json!("8d")),

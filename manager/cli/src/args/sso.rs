@@ -45,6 +45,12 @@ pub struct EnableSsoArgs {
     /// A file with the client's secret, or - for standard input [default: a public client]
     #[arg(long, value_name = "FILE")]
     pub client_secret_file: Option<PathBuf>,
+    /// Use this client for logins from a terminal [default: the client of --client-id]
+    #[arg(long, value_name = "ID")]
+    pub terminal_client_id: Option<String>,
+    /// A file with the secret of the client for terminals, or - for standard input [default: a public client]
+    #[arg(long, value_name = "FILE", requires = "terminal_client_id")]
+    pub terminal_client_secret_file: Option<PathBuf>,
     /// A file with the CA of the provider's certificate [default: the host's CAs]
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
@@ -54,6 +60,9 @@ pub struct EnableSsoArgs {
     /// Ask the provider for this scope too. May be repeated
     #[arg(long, value_name = "SCOPE")]
     pub scope: Vec<String>,
+    /// Do not ask for the scope groups, even if the provider lists it
+    #[arg(long)]
+    pub no_groups_scope: bool,
     /// How long a login lasts, at most 7d [default: 12h]
     #[arg(long, value_name = "TIME")]
     pub ttl: Option<String>,

@@ -22,14 +22,20 @@ pub(super) fn signing_keys(set: &Value) -> Vec<(Option<String>, DecodingKey)> {
     set["keys"].as_array().into_iter().flatten().filter_map(usable).collect()
 }
 
-/// Returns the token's claims. The device flow has no nonce.
-pub(super) fn verify(token: &str, keys: &Value, provider: &Provider, nonce: Option<&str>) -> Result<Value, String> {
+/// Returns the token's claims. `client_id` is the client that has made this login. The device flow has no nonce.
+pub(super) fn verify(
+    token: &str,
+    keys: &Value,
+    issuer: &str,
+    client_id: &str,
+    nonce: Option<&str>,
+) -> Result<Value, String> {
     signatures::install();
     let header = jsonwebtoken::decode_header(token).ok().filter(|header| header.alg.family() != AlgorithmFamily::Hmac);
     let header = header.ok_or("it is not signed with a public key; let the provider sign it with RS256 or ES256")?;
     let mut rules = Validation::new(header.alg);
-    rules.set_issuer(&[&provider.issuer]);
-    rules.set_audience(&[&provider.client_id]);
+    rules.set_issuer(&[issuer]);
+    rules.set_audience(&[client_id]);
     rules.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     rules.validate_nbf = true;
     let mut fault = ErrorKind::InvalidSignature;
@@ -38,7 +44,7 @@ pub(super) fn verify(token: &str, keys: &Value, provider: &Provider, nonce: Opti
             continue;
         }
         match jsonwebtoken::decode::<Value>(token, &key, &rules).map_err(|error| error.into_kind()) {
-            Ok(token) => return check_purpose(&token.claims, provider, nonce).map(|()| token.claims),
+            Ok(token) => return check_purpose(&token.claims, client_id, nonce).map(|()| token.claims),
             Err(ErrorKind::InvalidSignature) => {}
             Err(other) => fault = other,
         }
@@ -49,8 +55,8 @@ pub(super) fn verify(token: &str, keys: &Value, provider: &Provider, nonce: Opti
         ErrorKind::ImmatureSignature => {
             "it is not valid yet; compare the clocks of the provider and the hosts".to_string()
         }
-        ErrorKind::InvalidIssuer => format!("it is from another issuer than {}", provider.issuer),
-        ErrorKind::InvalidAudience => another_client(provider),
+        ErrorKind::InvalidIssuer => format!("it is from another issuer than {issuer}"),
+        ErrorKind::InvalidAudience => another_client(client_id),
         ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
             format!("it has no valid claim {claim}")
         }
@@ -58,13 +64,13 @@ pub(super) fn verify(token: &str, keys: &Value, provider: &Provider, nonce: Opti
     })
 }
 
-fn another_client(provider: &Provider) -> String {
-    format!("it is for another client than {}", provider.client_id)
+fn another_client(client_id: &str) -> String {
+    format!("it is for another client than {client_id}")
 }
 
-fn check_purpose(claims: &Value, provider: &Provider, nonce: Option<&str>) -> Result<(), String> {
-    if claims.get("azp").is_some_and(|party| party.as_str() != Some(provider.client_id.as_str())) {
-        return Err(another_client(provider));
+fn check_purpose(claims: &Value, client_id: &str, nonce: Option<&str>) -> Result<(), String> {
+    if claims.get("azp").is_some_and(|party| party.as_str() != Some(client_id)) {
+        return Err(another_client(client_id));
     }
     if nonce.is_some() && claims["nonce"].as_str() != nonce {
         return Err("its nonce is that of another login; log in again".to_string());

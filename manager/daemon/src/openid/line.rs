@@ -3,7 +3,9 @@
 use crate::error_chain::chain;
 use crate::tasks;
 use pgstead_api::percent::encode;
+use pgstead_api::sso::INVALID_SCOPE_REMEDY;
 use pgstead_api::{Code, Problem};
+use pgstead_types::Secret;
 use pgstead_types::access::sso::Provider;
 use pgstead_types::webhooks::url::WebhookUrl;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
@@ -17,9 +19,18 @@ use std::error::Error;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const QUOTED_CHARS_MAX: usize = 300;
 
-/// A provider that has described itself.
+/// Where the person logs in. It decides the client.
+#[derive(Clone, Copy)]
+pub(super) enum Flow {
+    Browser,
+    Terminal,
+}
+
+/// A provider that has described itself, and the client in whose name it is asked.
 pub(super) struct Line<'a> {
     pub provider: &'a Provider,
+    pub client_id: &'a str,
+    client_secret: Option<&'a Secret>,
     http: Client,
     description: Value,
 }
@@ -30,9 +41,13 @@ pub(super) fn failed(provider: &Provider, what: &str) -> Problem {
 }
 
 impl<'a> Line<'a> {
-    pub async fn open(provider: &'a Provider) -> Result<Self, Problem> {
+    pub async fn open(provider: &'a Provider, flow: Flow) -> Result<Self, Problem> {
         let http = client(provider).await.map_err(|why| failed(provider, &format!("cannot be asked: {why}")))?;
-        let mut line = Self { provider, http, description: Value::Null };
+        let (client_id, client_secret) = match (flow, &provider.terminal_client) {
+            (Flow::Terminal, Some(own)) => (own.id.as_str(), own.secret.as_ref()),
+            _ => (provider.client_id.as_str(), provider.client_secret.as_ref()),
+        };
+        let mut line = Self { provider, client_id, client_secret, http, description: Value::Null };
         let url = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
         line.description = line.get(&url, None).await?;
         match line.description["issuer"].as_str().unwrap_or_default() {
@@ -67,7 +82,7 @@ impl<'a> Line<'a> {
 
     /// Sends a form in the client's name. The answer may have an `error`.
     pub async fn post(&self, url: &str, fields: &[(&str, &str)]) -> Result<Value, Problem> {
-        let (id, secret) = (self.provider.client_id.as_str(), self.provider.client_secret.as_ref());
+        let (id, secret) = (self.client_id, self.client_secret);
         let form = |more: &[(&str, &str)]| {
             let pairs = fields.iter().map(|(name, value)| format!("{name}={}", encode(value)));
             let pairs = pairs.chain(more.iter().map(|(name, value)| format!("{name}={}", encode(value))));
@@ -100,6 +115,7 @@ impl<'a> Line<'a> {
         let more = answer["error_description"].as_str().map(|text| format!(": {text}")).unwrap_or_default();
         let advice = match error {
             "access_denied" | "expired_token" | "invalid_grant" => "log in again",
+            "invalid_scope" => INVALID_SCOPE_REMEDY,
             _ => "an admin must compare `pgstead access sso show` with the client at the provider",
         };
         let said = self.quoted(&format!("{error}{more}"));
@@ -133,12 +149,17 @@ impl<'a> Line<'a> {
 
     /// Makes the provider's text fit for a stranger's eyes. It might repeat the request.
     fn quoted(&self, text: &str) -> String {
-        let mut text = text.to_string();
-        if let Some(secret) = &self.provider.client_secret {
-            text = text.replace(secret.expose(), "<secret>").replace(&encode(secret.expose()), "<secret>");
-        }
+        let text = without_secrets(self.provider, text);
         text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(QUOTED_CHARS_MAX).collect()
     }
+}
+
+fn without_secrets(provider: &Provider, text: &str) -> String {
+    let mut secrets = Vec::from_iter(provider.client_secrets());
+    // The longer secret may contain the shorter one.
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    let hide = |text: String, secret: &str| text.replace(secret, "<secret>").replace(&encode(secret), "<secret>");
+    secrets.into_iter().fold(text.to_string(), hide)
 }
 
 fn has_unknown_ca(error: &(dyn Error + 'static)) -> bool {
@@ -172,4 +193,17 @@ async fn client(provider: &Provider) -> Result<Client, String> {
         builder = builder.no_proxy();
     }
     builder.build().map_err(|error| chain(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::access::sso::TerminalClient;
+
+    #[test]
+    fn the_secrets_of_both_clients_are_hidden_in_the_providers_text() {
+        let terminal_client = Some(TerminalClient { id: "terminal".into(), secret: Some(Secret::new("one&two")) });
+        let provider = Provider { client_secret: Some(Secret::new("one")), terminal_client, ..Provider::default() };
+        assert_eq!(without_secrets(&provider, "bad: one one&two one%26two"), "bad: <secret> <secret> <secret>");
+    }
 }

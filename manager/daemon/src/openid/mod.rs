@@ -11,7 +11,7 @@ use crate::pki;
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use line::{Line, failed};
+use line::{Flow, Line, failed};
 use pgstead_api::percent::encode;
 use pgstead_api::sso::{BeginLogin, BegunLoginView, FinishLogin, Outcome, Person, ProviderService};
 use pgstead_api::{Code, Problem};
@@ -66,7 +66,7 @@ fn derived(purpose: &str, verifier: &str) -> String {
 }
 
 async fn check(provider: &Provider) -> Result<Vec<String>, Problem> {
-    let line = Line::open(provider).await?;
+    let line = Line::open(provider, Flow::Browser).await?;
     line.endpoint("authorization_endpoint")?;
     line.endpoint("token_endpoint")?;
     if id_token::signing_keys(&line.get(line.endpoint("jwks_uri")?, None).await?).is_empty() {
@@ -76,10 +76,12 @@ async fn check(provider: &Provider) -> Result<Vec<String>, Problem> {
 }
 
 async fn begin(provider: &Provider, redirect_uri: Option<&str>) -> Result<BegunLoginView, Problem> {
-    let (line, verifier) = (Line::open(provider).await?, pki::random_secret());
+    let flow = if redirect_uri.is_some() { Flow::Browser } else { Flow::Terminal };
+    let (line, verifier) = (Line::open(provider, flow).await?, pki::random_secret());
     // Some providers refuse a scope that they do not know, and others send no groups without this one.
+    // Keycloak also lists the scopes of other clients, and refuses them.
     let mut scopes = vec!["openid", "profile", "email"];
-    scopes.extend(line.lists("scopes_supported", "groups").then_some("groups"));
+    scopes.extend((!provider.no_groups_scope && line.lists("scopes_supported", "groups")).then_some("groups"));
     scopes.extend(provider.scopes.iter().map(String::as_str));
     let (scope, challenge) = (scopes.join(" "), derived("", verifier.expose()));
     // The device flow needs no PKCE, but a provider may demand it of all flows of a client.
@@ -87,7 +89,7 @@ async fn begin(provider: &Provider, redirect_uri: Option<&str>) -> Result<BegunL
         vec![("scope", scope.as_str()), ("code_challenge", challenge.as_str()), ("code_challenge_method", "S256")];
     let Some(redirect_uri) = redirect_uri else { return begin_on_device(&line, &fields, &verifier).await };
     let [state, nonce] = ["state ", "nonce "].map(|purpose| derived(purpose, verifier.expose()));
-    fields.extend([("response_type", "code"), ("client_id", provider.client_id.as_str())]);
+    fields.extend([("response_type", "code"), ("client_id", line.client_id)]);
     fields.extend([("redirect_uri", redirect_uri), ("state", state.as_str()), ("nonce", nonce.as_str())]);
     let query = Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}={}", encode(value)))).join("&");
     let page = line.endpoint("authorization_endpoint")?;
@@ -131,22 +133,24 @@ async fn begin_on_device(
 
 async fn finish(provider: &Provider, asked: &FinishLogin) -> Result<Outcome, Problem> {
     let secret = asked.secret.expose();
-    let (fields, nonce) = match (&asked.code, asked.redirect_uri.as_deref(), secret.split_once(' ')) {
+    let (flow, fields, nonce) = match (&asked.code, asked.redirect_uri.as_deref(), secret.split_once(' ')) {
         (Some(code), Some(uri), None) => {
             let grant = ("grant_type", "authorization_code");
             let fields = vec![grant, ("code", code.expose()), ("redirect_uri", uri), ("code_verifier", secret)];
-            (fields, Some(derived("nonce ", secret)))
+            (Flow::Browser, fields, Some(derived("nonce ", secret)))
         }
-        (None, None, Some((verifier, code))) => {
-            (vec![("grant_type", DEVICE_GRANT), ("device_code", code), ("code_verifier", verifier)], None)
-        }
+        (None, None, Some((verifier, code))) => (
+            Flow::Terminal,
+            vec![("grant_type", DEVICE_GRANT), ("device_code", code), ("code_verifier", verifier)],
+            None,
+        ),
         _ => {
             let why =
                 "expected the secret of a begun login, with code and redirect_uri if it began with a redirect_uri";
             return Err(Problem::new(Code::Invalid, why));
         }
     };
-    let line = Line::open(provider).await?;
+    let line = Line::open(provider, flow).await?;
     let answer = line.post(line.endpoint("token_endpoint")?, &fields).await?;
     match answer["error"].as_str() {
         Some(error @ ("authorization_pending" | "slow_down")) if nonce.is_none() => {
@@ -164,7 +168,7 @@ async fn identify(line: &Line<'_>, answer: &Value, nonce: Option<&str>) -> Resul
     // Fetched after the token, the keys are at least as new as it.
     let keys = line.get(line.endpoint("jwks_uri")?, None).await?;
     let refused = |why: String| Problem::new(Code::Unauthorized, format!("the provider's ID token is refused: {why}"));
-    let mut claims = id_token::verify(token, &keys, provider, nonce).map_err(refused)?;
+    let mut claims = id_token::verify(token, &keys, &provider.issuer, line.client_id, nonce).map_err(refused)?;
     // By the standard, an ID token need not have more than the subject.
     if !id_token::is_complete(&claims, provider)
         && let (Ok(url), Some(bearer)) = (line.endpoint("userinfo_endpoint"), answer["access_token"].as_str())

@@ -1,5 +1,5 @@
 //! Single sign-on as the record holds it: the OpenID Connect provider, and the rights of its groups. A login is an ordinary access token.
-//! All of it needs the format version `OPERATOR`.
+//! All of it needs the format version `OPERATOR`, and two of the provider's options need `SITES`.
 
 use super::role::Role;
 use crate::secret::Secret;
@@ -11,6 +11,9 @@ pub const LOGINS_MAX: usize = 1000;
 /// A further login of a person ends the oldest one.
 pub const LOGINS_PER_PERSON_MAX: usize = 10;
 pub const GROUPS_MAX: usize = 500;
+
+/// The options of [`Provider::needs_sites_format`], as the subject of a refusal.
+pub const SITES_OPTIONS: &str = "single sign-on with --terminal-client-id or --no-groups-scope";
 
 /// No other token's name has a colon, so a person cannot pose as a token in the audit.
 const NAME_PREFIX: &str = "sso:";
@@ -31,15 +34,30 @@ pub struct Provider {
     pub client_id: String,
     /// `None` for a public client.
     pub client_secret: Option<Secret>,
+    /// Serves the device flow. With `None`, the console's client does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terminal_client: Option<TerminalClient>,
     /// The only CAs that may vouch for the provider. With `None`, the host's CAs do.
     pub ca_pem: Option<String>,
     pub groups_claim: String,
     /// Requested besides the usual scopes.
     pub scopes: Vec<String>,
+    /// The scope `groups` is not among the usual ones, even if the provider lists it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_groups_scope: bool,
     /// How long a login lasts.
     pub ttl_s: u64,
     /// New with each change of these settings. A lock-out marks it like a secret, because an intruder may have chosen the provider.
     pub stamp: String,
+}
+
+/// A second client, for providers that do not let one client serve both a browser and a terminal.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TerminalClient {
+    /// May be the id of the console's client: Entra ID wants the same client without its secret.
+    pub id: String,
+    /// `None` for a public client.
+    pub secret: Option<Secret>,
 }
 
 /// The rights of one group's members.
@@ -87,7 +105,17 @@ pub struct Choice<'a> {
 impl Provider {
     /// The values that a lock-out exposes.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
-        self.client_secret.iter().map(Secret::expose).chain([self.stamp.as_str()])
+        self.client_secrets().chain([self.stamp.as_str()])
+    }
+
+    pub fn client_secrets(&self) -> impl Iterator<Item = &str> {
+        let of_terminal = self.terminal_client.iter().flat_map(|client| &client.secret);
+        self.client_secret.iter().chain(of_terminal).map(Secret::expose)
+    }
+
+    /// Whether a node before the format version `SITES` would drop one of these options.
+    pub fn needs_sites_format(&self) -> bool {
+        self.terminal_client.is_some() || self.no_groups_scope
     }
 }
 

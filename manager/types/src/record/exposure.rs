@@ -201,7 +201,7 @@ impl Record {
         if self.tokens.sso.as_ref().is_some_and(|sso| sso.provider.secrets().any(|value| self.was_exposed(value))) {
             let what = "the settings of single sign-on, and its client secret".to_string();
             let remedy = "check the issuer and the groups in `pgstead access sso show`; then, with a token from `pgstead access \
-                          recover`, run `pgstead access sso enable` with a new client secret";
+                          recover`, run `pgstead access sso enable` with a new secret for each client";
             all.push(Exposed::new(ExposedKind::Sso, "provider", what, remedy.into()));
         }
         let usable = self.join_tokens.values().filter(|held| held.used_by.is_none() && held.expires_at > now);

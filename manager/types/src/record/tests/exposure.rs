@@ -49,6 +49,11 @@ const LISTED: &[(&str, &str, Setter)] = &[
         let provider = crate::access::sso::Provider { client_secret: Some(new), ..Default::default() };
         record.tokens.sso = Some(crate::access::sso::Sso { provider, groups: Default::default() });
     }),
+    ("TerminalClient.secret", "sso:provider", |record, new| {
+        let terminal_client = Some(crate::access::sso::TerminalClient { id: "terminal".into(), secret: Some(new) });
+        let provider = crate::access::sso::Provider { terminal_client, ..Default::default() };
+        record.tokens.sso = Some(crate::access::sso::Sso { provider, groups: Default::default() });
+    }),
     ("Webhook.secret", "webhook:pager", |record, new| webhook(record).secret = new),
     ("Webhook.url", "webhook_url:pager", |record, new| webhook(record).url = new),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),

@@ -3,10 +3,10 @@
 use super::access_tokens::{founded, token};
 use super::lock_out::lock_out;
 use crate::access::expiry;
-use crate::access::sso::{Grant, LOGINS_MAX, LOGINS_PER_PERSON_MAX, Login, Provider, SsoChange};
+use crate::access::sso::{Grant, LOGINS_MAX, LOGINS_PER_PERSON_MAX, Login, Provider, SsoChange, TerminalClient};
 use crate::access::tokens::{AccessChange, AccessToken, FOUNDING, Role, Scope};
 use crate::projects::ProjectChange;
-use crate::record::{Command, OPERATOR, Record, Refusal};
+use crate::record::{Command, OPERATOR, Record, Refusal, SITES};
 use crate::{AccessTokenId, WallTime};
 
 const END: i64 = 1000;
@@ -66,6 +66,26 @@ fn a_login_needs_the_format_the_present_settings_and_the_rights_of_its_group() {
     assert!(log_in(&mut record, 0, AccessToken { login: None, ..login(1, "ada") }).is_err());
     log_in(&mut record, 0, login(1, "ada")).unwrap();
     assert!(expiry::findings(&record.tokens, WallTime(0)).is_empty());
+}
+
+#[test]
+fn options_that_an_older_node_would_drop_wait_for_their_format() {
+    let terminal_client = Some(TerminalClient { id: "terminal".into(), secret: None });
+    for provider in
+        [Provider { terminal_client, ..Provider::default() }, Provider { no_groups_scope: true, ..Provider::default() }]
+    {
+        let sso = SsoChange::Enable { provider };
+        assert!(change(&mut enabled(), sso.clone()).is_err(), "{sso:?}");
+        change(&mut Record { form: SITES, ..enabled() }, sso).unwrap();
+    }
+}
+
+#[test]
+fn a_provider_without_the_newer_options_keeps_its_stored_form() {
+    let stored = serde_json::json!({ "issuer": "https://one", "client_id": "pgstead", "client_secret": null, "ca_pem": null,
+        "groups_claim": "groups", "scopes": [], "ttl_s": 60, "stamp": "first" });
+    let provider: Provider = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(serde_json::json!(provider), stored);
 }
 
 #[test]

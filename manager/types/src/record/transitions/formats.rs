@@ -1,5 +1,6 @@
 //! Begins the format versions of the record, and refuses an entry whose version has not begun.
 
+use crate::access::sso::{SITES_OPTIONS, SsoChange};
 use crate::access::tokens::AccessChange;
 use crate::network::settings::NetworkChange;
 use crate::projects::ProjectChange;
@@ -49,6 +50,11 @@ impl Command {
                 change: NetworkChange::AddWitnessToken { .. } | NetworkChange::AdmitWitness { .. },
                 ..
             } => (OPERATOR, "a witness"),
+            Self::Access { change: AccessChange::Sso { sso: SsoChange::Enable { provider }, .. }, .. }
+                if provider.needs_sites_format() =>
+            {
+                (SITES, SITES_OPTIONS)
+            }
             Self::Access { change: AccessChange::Sso { .. } | AccessChange::LogIn { .. }, .. } => {
                 (OPERATOR, "single sign-on")
             }

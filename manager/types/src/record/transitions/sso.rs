@@ -25,7 +25,10 @@ impl Record {
             SsoChange::Enable { provider } => {
                 let same = before.as_ref().filter(|held| held.provider.issuer == provider.issuer);
                 let groups = same.map(|held| held.groups.clone()).unwrap_or_default();
-                let message = format!("single sign-on uses {} as client {}", provider.issuer, provider.client_id);
+                let mut message = format!("single sign-on uses {} as client {}", provider.issuer, provider.client_id);
+                if let Some(client) = &provider.terminal_client {
+                    message += &format!(", and as client {} for terminals", client.id);
+                }
                 (Some(Sso { provider: provider.clone(), groups }), message)
             }
             SsoChange::Disable => (None, "single sign-on was turned off".to_string()),
