@@ -19,8 +19,8 @@ const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 const RESOLVER: [&str; 2] = ["/etc/hosts", "/etc/resolv.conf"];
 /// What Postgres from the host's packages needs. `/etc` is listed by name, because other programs keep readable secrets there.
 const OF_HOST: &str = "/usr /bin /sbin /lib /lib32 /lib64 /etc/alternatives /etc/crypto-policies /etc/gai.conf /etc/ld.so.cache \
-    /etc/ldap /etc/locale.alias /etc/localtime /etc/openldap /etc/pki/ca-trust /etc/pki/tls/certs /etc/services /etc/ssl/certs \
-    /etc/ssl/openssl.cnf";
+    /etc/ldap /etc/locale.alias /etc/localtime /etc/openldap /etc/pki/ca-trust /etc/pki/tls/certs /etc/pki/tls/fips_local.cnf \
+    /etc/pki/tls/openssl.cnf /etc/pki/tls/openssl.d /etc/services /etc/ssl/certs /etc/ssl/openssl.cnf";
 const HARMLESS: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
 
 #[derive(Debug, thiserror::Error)]
@@ -188,4 +188,18 @@ fn attach(root: &Path, skeleton: &Path, bind: &Bind) -> io::Result<()> {
     }
     mount::mount_bind(path_of(&bind.source), &target)?;
     bind.flags.map_or(Ok(()), |flags| Ok(mount::mount_remount(&target, flags | MountFlags::BIND, "")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_has_the_hosts_configuration_of_openssl_and_none_of_its_keys() {
+        let is_shared = |file: &str| OF_HOST.split_whitespace().any(|path| Path::new(file).starts_with(path));
+        assert!(is_shared("/etc/ssl/openssl.cnf") && !is_shared("/etc/ssl/private"));
+        // Red Hat's file includes the crypto policy and a directory.
+        assert!(is_shared("/etc/pki/tls/openssl.cnf") && !is_shared("/etc/pki/tls/private"));
+        assert!(is_shared("/etc/crypto-policies/back-ends/opensslcnf.config") && is_shared("/etc/pki/tls/openssl.d"));
+    }
 }

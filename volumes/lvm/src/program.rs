@@ -2,6 +2,7 @@
 //! time. Secrets go through standard input, because other users can read arguments and the environment.
 
 use pgstead_types::Tick;
+use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -193,11 +194,13 @@ struct Ended<T> {
 }
 
 impl<T> Ended<T> {
-    /// Returns the exit code, or an error if the code means failure. The error quotes `stdout` if standard error is empty.
-    fn code(&self, said: &str) -> Result<i32, ProgramError> {
+    /// Returns the exit code, or an error if the code means failure. The error quotes standard error and the errors in an LVM report.
+    /// If there are none, it quotes `stdout`.
+    fn code(&self, stdout: &str) -> Result<i32, ProgramError> {
         let code = self.status.code().filter(|code| *code == 0 || self.answers.contains(code));
         code.ok_or_else(|| {
-            let said = if self.stderr.trim().is_empty() { one_line(said) } else { one_line(&self.stderr) };
+            let errors = format!("{}\n{}", self.stderr, errors_in_report(stdout).join("\n"));
+            let said = one_line(if errors.trim().is_empty() { stdout } else { errors.as_str() });
             let stderr = said.chars().take(STDERR_BYTES_MAX as usize).collect();
             ProgramError::Failed { command: self.command.clone(), status: self.status, stderr, elapsed: self.elapsed }
         })
@@ -227,6 +230,13 @@ async fn read_lines(from: ChildStdout, longest: u64, mut each: impl FnMut(&str))
             return tokio::io::copy(&mut from, &mut tokio::io::sink()).await.map(drop);
         }
     }
+}
+
+/// Since 2.03.26, LVM puts the errors of a JSON report into the report's `log`, one to a line. The report itself may be incomplete.
+fn errors_in_report(stdout: &str) -> Vec<String> {
+    let rows = stdout.lines().filter_map(|line| serde_json::from_str::<Value>(line.trim().trim_end_matches(',')).ok());
+    let errors = rows.filter(|row| row["log_type"] == "error");
+    errors.filter_map(|row| row["log_message"].as_str().map(str::to_string)).collect()
 }
 
 /// Joins the error output into one line, without LVM's routine warnings about leaked file descriptors.
@@ -267,6 +277,25 @@ mod tests {
         assert!(text.contains("oh no") && text.contains("sh -c") && text.contains('3'), "{text}");
         assert_eq!(error.stderr(), "oh no", "what is always there is left out");
         assert_eq!(error.code(), Some(3));
+    }
+
+    #[tokio::test]
+    async fn an_error_contains_the_errors_in_the_log_of_a_report() {
+        let report = r#"{
+            "report": [{"lv": []}],
+            "log": [
+                {"log_seq_num":"1", "log_type":"error", "log_message":"Volume group \"nvme\" not found"},
+                {"log_seq_num":"2", "log_type":"status", "log_message":"failure"}
+            ]
+        }"#;
+        for (script, stdout, expected) in [
+            ("cat; exit 5", report, "Volume group \"nvme\" not found"),
+            ("cat; echo WARNING: old >&2; exit 5", report, "WARNING: old; Volume group \"nvme\" not found"),
+            ("cat; exit 5", "no report", "no report"),
+        ] {
+            let error = shell(script).stdin(stdout.as_bytes().to_vec()).output().await.unwrap_err();
+            assert_eq!(error.stderr(), expected);
+        }
     }
 
     #[tokio::test]

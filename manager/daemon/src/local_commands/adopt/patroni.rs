@@ -31,8 +31,18 @@ impl Member {
 
     /// With a synchronous mode, a member that never acknowledges never leads either.
     pub fn may_lead(&self) -> bool {
-        let is_set = |tag: &str| !matches!(self.tags[tag], Value::Null | Value::Bool(false));
-        !is_set("nofailover") && !is_set("nosync") && self.tags["failover_priority"].as_i64().is_none_or(|it| it > 0)
+        !self.is_barred("nofailover", "failover_priority") && !self.is_barred("nosync", "sync_priority")
+    }
+
+    /// As in Patroni's `tags.py`, a priority of 0 means the same as the flag, unless the flag is given too.
+    fn is_barred(&self, flag: &str, priority: &str) -> bool {
+        let priority = &self.tags[priority];
+        let number = priority.as_i64().or_else(|| priority.as_str()?.trim().parse::<i64>().ok());
+        match self.tags[flag] {
+            Value::Null => number.is_some_and(|it| it <= 0),
+            Value::Bool(is_set) => is_set,
+            _ => true,
+        }
     }
 }
 
@@ -89,4 +99,26 @@ impl Patroni {
 /// The copy of the dynamic configuration that Patroni keeps in the data directory.
 pub fn dynamic_configuration(data: &Path) -> Option<Value> {
     serde_json::from_slice(&pgstead_nofollow::read(data.join("patroni.dynamic.json")).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_priority_of_zero_bars_a_member_unless_its_flag_says_otherwise() {
+        for (tags, may_lead) in [
+            (Value::Null, true),
+            (json!({ "sync_priority": 2, "failover_priority": 1 }), true),
+            (json!({ "sync_priority": 0, "nosync": false }), true),
+            (json!({ "sync_priority": 0 }), false),
+            (json!({ "sync_priority": "0" }), false),
+            (json!({ "failover_priority": 0 }), false),
+            (json!({ "nofailover": true, "failover_priority": 1 }), false),
+        ] {
+            let member = Member { member: "db2".to_string(), state: "streaming".to_string(), tags };
+            assert_eq!(member.may_lead(), may_lead, "{}", member.tags);
+        }
+    }
 }
