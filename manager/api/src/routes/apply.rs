@@ -269,6 +269,7 @@ async fn plan_cluster(
             plan.differences = spec_checks::differences(&ClusterSpec::named(&spec.name), spec, &BTreeSet::new());
             (plan.action, plan.warnings) = (PlanAction::Create, client_warnings::of_table(&spec.clients));
             plan.warnings.extend(checked.warnings(&record));
+            plan.warnings.extend(super::room_warnings::of_plan(&*app, None, spec));
         }
     }
     plan.losses = checked.losses(&app).await;

@@ -1,7 +1,7 @@
 //! The checks and the differences of a new or changed spec. A request, its dry run and a plan share them, so that the three agree.
 //! The backend adds the checks that need the nodes.
 
-use super::{client_warnings, gateway_warnings};
+use super::{client_warnings, gateway_warnings, room_warnings};
 use crate::app::App;
 use crate::apply::secrets::{HIDDEN, is_secret};
 use crate::caller::Caller;
@@ -125,6 +125,7 @@ pub(super) async fn effects(
 ) -> Result<UpdateCheckView, Problem> {
     let (ended_sessions, mut warnings) = client_warnings::of_change(app, held.id, &held.spec, spec).await?;
     warnings.extend(self::warnings(&app.record(), Some(held), spec));
+    warnings.extend(room_warnings::of_plan(app.as_ref(), Some(held), spec));
     let mut differences = differences(&held.spec, spec, at_start);
     // It raises `wal_level`, which is no setting of the spec.
     for one in differences.iter_mut().filter(|one| one.name == "logical_replication") {

@@ -56,3 +56,16 @@ async fn a_dry_run_finds_a_wrong_name() {
     }
     assert_eq!(all.run("cluster create app --dry-run").await.exit(), Exit::Refused);
 }
+
+/// Each fake host has 256 GiB.
+#[tokio::test]
+async fn a_dry_run_warns_of_more_memory_than_the_hosts_have() {
+    let all = deployment().await;
+    for command in ["cluster create shop --members 1", "cluster update app"] {
+        for (memory, warns) in [("200GB", false), ("300GB", true)] {
+            let said = all.run(&format!("{command} --memory {memory} --dry-run")).await;
+            assert!(said.result.is_ok(), "{command}: {:?}", said.result);
+            assert_eq!(said.err.contains("would overcommit"), warns, "{command}, {memory}: {}", said.err);
+        }
+    }
+}
