@@ -12,6 +12,7 @@ use crate::view::{AccessTokenView, IssuedTokenView, PasswordReadView, RevokedVie
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
+use pgstead_types::access::sso::recorded_name;
 use pgstead_types::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope, Tokens, token_text};
 use pgstead_types::record::Record;
 use pgstead_types::spec::check_name;
@@ -124,7 +125,7 @@ async fn rotate(
     (status = 200, body = RevokedView),
 ))]
 async fn revoke(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<RevokedView>, Problem> {
-    let before = app.record();
+    let (before, asked) = (app.record(), recorded_name(&asked));
     let tokens = before.access_tokens();
     let found = find_token(&tokens, &caller, &asked)?.id;
     let mut meant = tokens.managed_by(caller.token);

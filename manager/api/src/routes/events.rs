@@ -15,6 +15,7 @@ use crate::waiting::{Waiter, WaitsFor};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::WallTime;
+use pgstead_types::access::sso::recorded_name;
 use pgstead_types::record::Record;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -76,7 +77,7 @@ async fn list(
     if !is_search && (after.is_none() || page.next() >= oldest_in(&record)) {
         check_cluster(&record, &filter)?;
     }
-    let unknown_token = params.by.as_deref().is_some_and(|by| record.access_tokens().find(by).is_none());
+    let unknown_token = filter.by.as_deref().is_some_and(|by| record.access_tokens().find(by).is_none());
     // A held copy would make Raft clone the record for its next entry.
     drop(record);
     let view = match last {
@@ -143,7 +144,7 @@ pub(super) fn filter_of(
 ) -> Result<EventFilter, Problem> {
     let kinds = kinds.map_or_else(|| Ok(BTreeSet::new()), parse_kinds);
     let kinds = kinds.map_err(|why| malformed(format!("kinds: {why}")))?;
-    Ok(EventFilter { scope: caller.at(record).scope, cluster, by, kinds })
+    Ok(EventFilter { scope: caller.at(record).scope, cluster, by: by.as_deref().map(recorded_name), kinds })
 }
 
 /// Refuses a cluster of which the record has no trace. A reader of the journal may name such a cluster.

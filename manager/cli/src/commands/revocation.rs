@@ -6,6 +6,7 @@ use crate::screen::Screen;
 use pgstead_api::client::Client;
 use pgstead_api::view::AccessTokenView;
 use pgstead_types::TokenId;
+use pgstead_types::access::sso::recorded_name;
 use pgstead_types::access::tokens::Role;
 use serde::Serialize;
 
@@ -20,7 +21,8 @@ pub(super) struct Revocation {
 }
 
 pub(super) fn find<'a>(all: &'a [AccessTokenView], asked: &str) -> Option<&'a AccessTokenView> {
-    all.iter().find(|token| token.name == asked || asked.parse().ok() == Some(token.id))
+    let name = recorded_name(asked);
+    all.iter().find(|token| token.name == name || asked.parse().ok() == Some(token.id))
 }
 
 impl Revocation {

@@ -68,3 +68,20 @@ async fn a_viewer_rotates_its_own_profile() {
     assert!(Profile::load(&wall).unwrap().token != before);
     access(&wall, "whoami", None).await.result.unwrap();
 }
+
+#[tokio::test]
+async fn a_person_is_found_by_an_address_with_an_apostrophe() {
+    use serde_json::{from_value, json};
+    let all = deployment().await;
+    let client = all.client();
+    let provider = json!({ "issuer": "https://id.example", "client_id": "pgstead" });
+    client.enable_sso(&from_value(provider).unwrap()).await.unwrap();
+    client.map_group("staff", &from_value(json!({ "role": "viewer" })).unwrap()).await.unwrap();
+    let login = json!({ "secret": "begun", "code": "o'neil@example.com staff" });
+    client.finish_login(&from_value(login).unwrap()).await.unwrap();
+    assert!(all.run("events --by sso:o'neil@example.com --output json").await.out.contains("o_neil"));
+    let has_login = || all.fake.record().tokens.by_id.values().any(|token| token.login.is_some());
+    assert!(has_login());
+    all.run("access revoke sso:o'neil@example.com").await.result.unwrap();
+    assert!(!has_login());
+}

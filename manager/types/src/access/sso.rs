@@ -152,6 +152,11 @@ pub fn login_name(person: &str) -> String {
     NAME_PREFIX.chars().chain(person.chars().take(NAME_CHARS_MAX).map(plain)).collect()
 }
 
+/// The recorded form of a token's name as a user has typed it. It differs only for a person, as in `sso:o'neil@example.com`.
+pub fn recorded_name(typed: &str) -> String {
+    typed.strip_prefix(NAME_PREFIX).map_or_else(|| typed.to_string(), login_name)
+}
+
 /// The random part for `token_text`, marked so that a client can tell a login from a token that it must not replace.
 pub fn login_secret(random: &Secret) -> Secret {
     Secret::new(format!("{SECRET_PREFIX}{}", random.expose()))
