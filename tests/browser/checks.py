@@ -18,6 +18,13 @@ CUT_OFF = """() => [
     ...[...document.querySelectorAll(".map .pill")].filter((pill) => pill.scrollWidth > pill.clientWidth + 1),
     ...[...document.querySelectorAll(".journal td")].filter((cell) => cell.getBoundingClientRect().right > innerWidth),
 ].slice(0, 3).map((element) => element.textContent)"""
+# The buttons of the page's header that have a line to themselves.
+WRAPPED = """() => {
+    const parts = [...document.querySelectorAll(".top > :not(.skip)")].filter((part) => part.offsetHeight > 0);
+    const isAbove = (one, other) => one.getBoundingClientRect().bottom <= other.getBoundingClientRect().top;
+    const isAlone = (one) => parts.every((other) => other === one || isAbove(one, other) || isAbove(other, one));
+    return parts.filter((part) => part.matches(".pause, .logout") && isAlone(part)).map((part) => part.textContent);
+}"""
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -110,6 +117,7 @@ class Tab:
             if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                 found.append(f"{width} {scheme}: the page scrolls sideways")
             found += [f"{width} {scheme}: cut off: {text}" for text in page.evaluate(CUT_OFF)]
+            found += [f"{width} {scheme}: on a line of its own: {text}" for text in page.evaluate(WRAPPED)]
             if pictures:
                 page.screenshot(path=f"{pictures}-{width}-{scheme}.png", full_page=True, caret="initial")
         page.set_viewport_size({"width": 1440, "height": 900})

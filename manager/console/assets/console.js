@@ -104,7 +104,7 @@ function showLiveness() {
   document.body.classList.toggle("is-live", isLive() && !isStale && !isPaused);
   byId("stale").hidden = !isStale;
   byId("pause").hidden = !isLive();
-  const word = !isLive() ? "Read" : isPaused ? "Paused" : isStale ? "Old" : "Live";
+  const word = !isLive() ? "Read" : isStale || isPaused ? "Old" : "Live";
   if (byId("liveness").textContent !== word) byId("liveness").textContent = word;
   // A tab in the background shows only its title.
   const title = document.title.replace(/^Old: /, "");
@@ -136,7 +136,7 @@ async function refresh() {
 
 function togglePause() {
   isPaused = !isPaused;
-  byId("pause").textContent = isPaused ? "Resume" : "Pause";
+  byId("pause").textContent = isPaused ? "Start refresh" : "Stop refresh";
   showLiveness();
   refresh();
 }

@@ -98,7 +98,7 @@ fn top(header: &Header<'_>, page: &Page) -> Markup {
             span.live #live {
                 span #liveness { "Read" } " from " (header.node_name) " · " (clock(header.now))
             }
-            button.pause #pause type="button" hidden { "Pause" }
+            button.pause #pause type="button" hidden { "Stop refresh" }
             span.who {
                 b { (header.who.name) }
                 @if header.who.name != header.who.role.as_str() { " " (header.who.role.as_str()) }

@@ -5,7 +5,7 @@ use crate::deployment::invent;
 use crate::html::{assert_says, between, words};
 use http::StatusCode;
 use pgstead_api::Backend;
-use pgstead_api::fake::FleetState;
+use pgstead_api::fake::{Fake, FleetState};
 use pgstead_types::access::tokens::{Role, Scope};
 use pgstead_types::record::Record;
 use pgstead_types::{Finding, Tick};
@@ -273,4 +273,11 @@ async fn markup_in_data_and_in_addresses_stays_text() {
         assert!(!answer.status.is_server_error() && answer.text.contains("<main"), "{path} {value}: {}", answer.text);
         assert!(!answer.text.contains("<img src=x"), "{path}: {}", answer.text);
     }
+}
+
+#[tokio::test]
+async fn only_the_control_that_stops_failovers_is_named_pause() {
+    let fake = Fake::new(1);
+    let page = Browser::admin(&fake).await.get("/ui/clusters/app").await.text;
+    assert!(page.contains(">Stop refresh<") && !page.contains(">Pause<"), "{page}");
 }
