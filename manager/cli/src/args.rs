@@ -431,7 +431,7 @@ pub struct EventsArgs {
     /// Only events of these kinds, separated by commas, such as finding_raised,backup_ended
     #[arg(long, value_name = "KINDS", value_parser = parse_kinds)]
     pub kinds: Option<String>,
-    /// Only events from this time on: an age such as 7d, a local date such as 2026-11-29, or a time as for `cluster restore --at`
+    /// Only events from this time on: an age such as 7d, a local date such as 2026-11-29 or yesterday, or a time as for `cluster restore --at`
     #[arg(long, value_name = "TIME", value_parser = since::parse)]
     pub since: Option<pgstead_types::WallTime>,
 }

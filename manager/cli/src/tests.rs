@@ -10,8 +10,9 @@ use pgstead_api::Backend;
 use pgstead_api::client::{Client, Profile};
 use pgstead_api::fake::{APP, Ca, Fake, PASSWORD, TOKEN, ca, member, node, serve};
 use pgstead_types::record::{ClusterChange, Command, EpochReason};
+use pgstead_types::report::Working;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Epoch, Finding, FindingCode, OperationId, Secret, WallTime};
+use pgstead_types::{Epoch, Finding, FindingCode, OperationId, Secret, Step, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,6 +162,27 @@ fn wrong_arguments_are_refused_with_what_was_expected() {
     assert!(refused("token create --ttl 5").contains("with a unit"));
     assert!(refused("operation show x").contains("expected a UUID"));
     assert!(refused("cluster restart app --no-wait --timeout 5s").contains("cannot be used with"));
+}
+
+#[test]
+fn a_command_that_asks_nothing_takes_yes() {
+    for line in ["pgstead cluster restart app --yes", "pgstead cluster recover app --table orders --before-drop --yes"]
+    {
+        assert!(Line::try_parse_from(line.split_whitespace()).is_ok(), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_wait_warns_once_of_a_step_that_keeps_failing() {
+    for (attempt, warnings) in [(1, 0), (4, 1)] {
+        let all = deployment().await;
+        let error = Some("timed out".to_string());
+        let working = Working { step: Step::Clone, elapsed_ms: 0, attempt, percent: None, error };
+        all.fake.state().observed.as_mut().unwrap().members.get_mut(&member(3)).unwrap().report.working = Some(working);
+        let said = all.run("cluster restart app --timeout 50ms").await;
+        let count = said.err.matches("\"clone\" of app-3 keeps failing: timed out").count();
+        assert_eq!((said.exit(), count), (Exit::InVain, warnings), "{}", said.err);
+    }
 }
 
 #[tokio::test]
@@ -523,6 +545,16 @@ async fn roles_databases_and_extensions_are_made_once_listed_and_dropped() {
     assert!(roles.contains("app") && roles.contains("reporter") && roles.contains("recorded"), "{roles}");
     assert!(all.run("database list app").await.out.contains("7.0 MiB"));
     assert!(all.run("extension list app").await.out.contains("plpgsql"));
+}
+
+#[tokio::test]
+async fn a_new_role_without_rights_gets_a_hint() {
+    let all = deployment().await;
+    for (role, has_hint) in [("web", true), ("web", false), ("reporter --member-of pg_read_all_data", false)] {
+        let said = all.run(&format!("role create app {role}")).await;
+        assert!(said.result.is_ok(), "{:?}", said.result);
+        assert_eq!(said.err.contains("no rights on existing tables"), has_hint, "{role}: {}", said.err);
+    }
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ use pgstead_api::view::{
 };
 use pgstead_types::record::OperationKind;
 use pgstead_types::{BackupId, FindingCode, OperationId, Tick};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The interval for polling progress. A user sees it move, and a hundred waiting commands do not load the controller.
@@ -44,6 +45,8 @@ const OBSTACLES: &[FindingCode] = &[
 ];
 /// Progress is one line.
 const OBSTACLES_SHOWN: usize = 3;
+/// A step's first failures often pass. After this many, its node waits longer than `LOOK_EVERY` to retry, so a poll sees the error.
+const ATTEMPTS_UNTIL_WARNING: u32 = 4;
 
 /// The end of a command's work. A creation has ended only when clients can log in to the cluster.
 pub async fn for_end(
@@ -123,6 +126,7 @@ async fn watch(
 ) -> Result<OperationView, Failure> {
     let began = Tick::now();
     let mut heard = began;
+    let mut warned = BTreeSet::new();
     loop {
         let left = timeout.saturating_sub(Tick::now().since(began));
         match client.operation(id, LOOK_EVERY.min(left)).await {
@@ -130,7 +134,10 @@ async fn watch(
             Ok(operation) => {
                 heard = Tick::now();
                 let steps = match client.cluster(&working_cluster(client, &operation).await).await {
-                    Ok(cluster) => describe_obstacles(&cluster),
+                    Ok(cluster) => {
+                        warn_of_failing_steps(&cluster, &mut warned, progress)?;
+                        describe_obstacles(&cluster)
+                    }
                     // The cluster may be gone already; the operation tells the rest.
                     Err(_) => String::new(),
                 };
@@ -180,6 +187,25 @@ async fn working_cluster(client: &Client, operation: &OperationView) -> String {
         return id;
     }
     client.last_upgrade(&id).await.ok().and_then(|view| view.copy).map_or(id, |copy| copy.id.to_string())
+}
+
+/// Warns once for each member and step. The progress line has the error only between two attempts, and a terminal cuts that line.
+fn warn_of_failing_steps(
+    cluster: &ClusterView,
+    warned: &mut BTreeSet<(String, String)>,
+    progress: &mut Progress<'_, '_>,
+) -> Result<(), Failure> {
+    for member in &cluster.members {
+        if let Some(working) = member.observed.as_ref().and_then(|seen| seen.working.as_ref())
+            && let Some(error) = &working.error
+            && working.attempt >= ATTEMPTS_UNTIL_WARNING
+            && warned.insert((member.name.clone(), working.step.clone()))
+        {
+            let step = working.step.replace('_', " ");
+            progress.note(&format!("warning: the step \"{step}\" of {} keeps failing: {error}", member.name))?;
+        }
+    }
+    Ok(())
 }
 
 /// The members' current steps. While no member is working, the findings tell what the operation waits for.
@@ -387,6 +413,14 @@ impl<'a, 'b> Progress<'a, 'b> {
             None => self.screen.note(text)?,
         }
         Ok(())
+    }
+    /// Prints a remark that stays above the progress line.
+    fn note(&mut self, text: &str) -> Result<(), Failure> {
+        let screen = &mut *self.screen;
+        match &self.bar {
+            Some(bar) => bar.suspend(|| screen.note(text)),
+            None => screen.note(text),
+        }
     }
     /// For the error of a timeout. With `--output json` no progress was shown.
     pub(crate) fn last_in_brackets(&self) -> String {

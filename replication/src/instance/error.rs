@@ -23,6 +23,11 @@ pub enum InstanceError {
     /// The source of a standby cluster is unreachable, refuses the head, or is not the expected one.
     #[error("{why}")]
     Source { why: String },
+    #[error(
+        "cannot connect to the upstream at {host} port {port}: {why}. Check that its Postgres runs, and that no firewall \
+         blocks the port"
+    )]
+    UpstreamUnreachable { host: String, port: u16, why: io::ErrorKind },
     #[error("cannot {doing} {path}")]
     File {
         doing: &'static str,
@@ -180,12 +185,13 @@ impl InstanceError {
     pub fn needs_remount(&self) -> bool {
         matches!(self, Self::File { error, .. } if matches!(Errno::from_io_error(error), Some(Errno::ROFS | Errno::IO)))
     }
-    /// True if the server does not listen, or takes no connections yet. Both are so while Postgres starts.
+    /// True if the upstream does not listen, or takes no connections yet. Both are so while Postgres starts.
     pub fn may_be_starting(&self) -> bool {
-        let Self::Sql { error, .. } = self else { return false };
-        let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<io::Error>());
-        error.code() == Some(&SqlState::CANNOT_CONNECT_NOW)
-            || cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
+        match self {
+            Self::Sql { error, .. } => error.code() == Some(&SqlState::CANNOT_CONNECT_NOW),
+            Self::UpstreamUnreachable { why, .. } => *why == io::ErrorKind::ConnectionRefused,
+            _ => false,
+        }
     }
     /// True if the login failed because the role is missing, may not log in, or has lost the superuser right that pgstead's session options
     /// need.
@@ -211,6 +217,18 @@ impl InstanceError {
     pub(crate) fn sql(doing: &'static str) -> impl FnOnce(tokio_postgres::Error) -> Self {
         move |error| Self::Sql { doing, error }
     }
+    /// The error of a login to the upstream. It names the address if no connection was made.
+    pub(crate) fn of_upstream_login(host: &str, port: u16, error: tokio_postgres::Error) -> Self {
+        use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+        let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref::<io::Error>());
+        let kind = cause.map(io::Error::kind);
+        match kind {
+            Some(why @ (ConnectionRefused | HostUnreachable | NetworkUnreachable | TimedOut)) => {
+                Self::UpstreamUnreachable { host: host.to_string(), port, why }
+            }
+            _ => Self::Sql { doing: "connect to the leader", error },
+        }
+    }
 }
 
 #[cfg(test)]
@@ -223,7 +241,7 @@ mod tests {
         let mut options = tokio_postgres::Config::new();
         options.host("127.0.0.1").port(port).user("app");
         let Err(error) = options.connect(tokio_postgres::NoTls).await else { panic!("a server has admitted it") };
-        InstanceError::sql("connect to the leader")(error)
+        InstanceError::of_upstream_login("127.0.0.1", port, error)
     }
 
     #[tokio::test]
@@ -231,7 +249,9 @@ mod tests {
         // A bound socket keeps its port from other tests, and refuses connections until it listens.
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        assert!(error_of_login(closed.local_addr().unwrap().port()).await.may_be_starting());
+        let port = closed.local_addr().unwrap().port();
+        let error = error_of_login(port).await;
+        assert!(error.may_be_starting() && error.to_string().contains(&format!("127.0.0.1 port {port}")), "{error}");
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (code, is_starting) in [("57P03", true), ("28000", false)] {
@@ -244,7 +264,7 @@ mod tests {
                 client.write_all(&[b"E".as_slice(), length.as_slice(), fields.as_bytes()].concat()).await.unwrap();
             };
             let (error, ()) = tokio::join!(error_of_login(listener.local_addr().unwrap().port()), refuse);
-            assert_eq!(error.may_be_starting(), is_starting, "{error:?}");
+            assert_eq!((error.may_be_starting(), error.sql_state()), (is_starting, Some(code)), "{error:?}");
         }
     }
 }

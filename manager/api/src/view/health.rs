@@ -241,11 +241,32 @@ fn judge_members(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberVi
     if set.members.len() < total && !alone && !spares {
         return (Health::Degraded, format!("{} of {total} standbys count in the sync set", set.members.len()));
     }
-    if cluster.aside.is_some() {
-        return (
-            Health::Healthy,
-            format!("{leader} leads and every standby streams; it is kept aside and takes no clients"),
-        );
+    let standbys = if members.len() > 1 { "every standby streams" } else { "has no standby" };
+    let aside = if cluster.aside.is_some() { "; it is kept aside and takes no clients" } else { "" };
+    (Health::Healthy, format!("{leader} leads and {standbys}{aside}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::RaftSeen;
+    use crate::fake::{APP, node, observations, record};
+    use crate::view::ClusterView;
+
+    #[test]
+    fn a_leader_without_other_members_has_no_standby() {
+        let record = record();
+        let (observed, raft) = (observations(&record), RaftSeen { voters: [node(1)].into(), no_quorum: None });
+        let world = World {
+            record: &record,
+            observed: Some(&observed),
+            answering: node(1),
+            controller: Some(node(1)),
+            raft: &raft,
+        };
+        let cluster = &record.clusters[&APP];
+        let members = ClusterView::new(&world, cluster).members;
+        assert_eq!(judge_members(&world, cluster, &members).1, "app-1 leads and every standby streams");
+        assert_eq!(judge_members(&world, cluster, &members[..1]).1, "app-1 leads and has no standby");
     }
-    (Health::Healthy, format!("{leader} leads and every standby streams"))
 }

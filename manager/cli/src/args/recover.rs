@@ -39,6 +39,9 @@ pub struct RecoverArgs {
     /// Cancel the recovery in progress. The cluster is unchanged
     #[arg(long, conflicts_with_all = ["what", "target", "no_wait", "timeout"])]
     pub cancel: bool,
+    /// Accepted for scripts; this command asks nothing
+    #[arg(long, hide = true)]
+    pub yes: bool,
     #[command(flatten)]
     pub wait: WaitArgs,
 }

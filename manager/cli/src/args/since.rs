@@ -1,6 +1,7 @@
-//! The start of `events --since`: an age, a date, or any time that a restore takes.
+//! The start of `events --since`: an age, a date, `today`, `yesterday`, or any time that a restore takes.
 
 use super::time_forms::moment;
+use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use pgstead_types::WallTime;
@@ -11,8 +12,13 @@ pub(super) fn parse(text: &str) -> Result<WallTime, String> {
 
 /// A date means the start of that day in `zone`.
 fn since(text: &str, now: WallTime, zone: &TimeZone) -> Result<WallTime, String> {
-    // jiff would also take the date out of a text with a time.
-    let date = text.parse::<Date>().ok().filter(|_| text.len() <= "2026-11-29".len());
+    let today = Timestamp::from_millisecond(now.0).unwrap_or_default().to_zoned(zone.clone()).date();
+    let date = match text {
+        "today" => Some(today),
+        "yesterday" => today.yesterday().ok(),
+        // jiff would also take the date out of a text with a time.
+        _ => text.parse::<Date>().ok().filter(|_| text.len() <= "2026-11-29".len()),
+    };
     if let Some(start) = date.and_then(|date| date.to_zoned(zone.clone()).ok()) {
         return Ok(WallTime(start.timestamp().as_millisecond()));
     }
@@ -32,6 +38,8 @@ mod tests {
         for text in ["2026-12-26", "12h", "12 hours ago", "00:00", "2026-12-26 00:00", "2026-12-25 23:00 UTC"] {
             assert_eq!(since(text, now, &zone), Ok(midnight), "{text}");
         }
+        assert_eq!(since("today", midnight, &zone), Ok(midnight));
+        assert_eq!(since("yesterday", now, &zone), since("2026-12-25", now, &zone));
         assert!(since("2026-13-01", now, &zone).unwrap_err().contains("a date such as"));
     }
 }

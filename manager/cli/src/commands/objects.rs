@@ -85,7 +85,14 @@ pub async fn roles(command: &RoleCommands, client: &Client, screen: &mut Screen<
             let connect =
                 format!("; `pgstead cluster connection {cluster} --role {}` prints how to connect", shell_word(name));
             let done = format!("role {name} created{}", if *no_login { "" } else { &connect });
-            tell(screen, &changed, &done, &format!("role {name} exists already"))
+            tell(screen, &changed, &done, &format!("role {name} exists already"))?;
+            if changed.changed && !changed.altered && member_of.is_empty() && !no_login {
+                screen.note(
+                    "The role has no rights on existing tables. Give them with GRANT, or repeat this command with \
+                     `--member-of pg_read_all_data` to let it read all tables.",
+                )?;
+            }
+            Ok(())
         }
         RoleCommands::List { cluster } => {
             screen.show(&client.roles(cluster).await?, |all, width| render::roles(all, width))

@@ -45,7 +45,10 @@ impl LocalHost {
             .with_context(|| format!("cannot read {}", layout.identity().display()))?
             .with_context(|| {
                 let data_dir = config.data_dir.display();
-                format!("{data_dir} is not a node's directory yet; run `pgstead init` on the first host, `pgstead node join` on the others")
+                format!(
+                    "{data_dir} is not a node's directory. If this host was a node before, check that its data disk is mounted. \
+                     On a new host, run `pgstead init` if it is the first, and `pgstead node join` otherwise"
+                )
             })?;
         layout.ensure().context("cannot create the data directory's subdirectories")?;
         let lock = lock(&layout, &config).await?;

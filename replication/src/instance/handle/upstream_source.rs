@@ -15,6 +15,7 @@ use pgstead_types::{Epoch, Secret, Tick};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -295,12 +296,12 @@ pub(crate) async fn try_connect_to_source(
     options
         .options(session_options::options(config.major, LoginRole::Member))
         .connect_timeout(stretch(local_sql::STATEMENT_TIME_MAX));
-    let doing = "connect to the leader";
+    let (host, port) = (&source.host, source.port);
     let connecting = options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls));
     let (client, connection) = tokio::time::timeout(stretch(local_sql::STATEMENT_TIME_MAX), connecting)
         .await
-        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: local_sql::STATEMENT_TIME_MAX })?
-        .map_err(InstanceError::sql(doing))?;
+        .map_err(|_| InstanceError::UpstreamUnreachable { host: host.clone(), port, why: ErrorKind::TimedOut })?
+        .map_err(|error| InstanceError::of_upstream_login(host, port, error))?;
     tokio::spawn(connection);
     Ok(client)
 }

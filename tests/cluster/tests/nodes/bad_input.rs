@@ -67,7 +67,7 @@ async fn configurations(bed: &Bed) -> anyhow::Result<()> {
     let data_dir = bed.node(1).data_dir().display().to_string();
     let nobodys = bed.folder().join("nobodys");
     let said = with(good.replace(&data_dir, &nobodys.display().to_string())).await?;
-    refused(&said, 1, &["is not a node's directory yet", "pgstead init", "pgstead node join"])?;
+    refused(&said, 1, &["is not a node's directory", "is mounted", "pgstead init", "pgstead node join"])?;
     ensure!(!nobodys.exists(), "a folder was made for a node that is none");
     let again = bed.pgstead(&["init", "--config", &bed.node(1).config().display().to_string()]).await?;
     ensure!(again.output()?.contains("Nothing was changed"), "a repeated init does not say so");
