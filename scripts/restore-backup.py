@@ -193,6 +193,8 @@ def split_settings(changes: list[tuple[int, ...]]) -> tuple[dict[str, str], dict
     # Before Postgres 18 it also limits the replication origins, of which members have room for 64.
     slots = asked.get("max_replication_slots", "")
     applied["max_replication_slots"] = str(max(64, int(slots) if slots.isdigit() else 0))
+    if backup["postgres_major"] >= 18:
+        applied.setdefault("max_active_replication_origins", "64")
     return applied, {name: value for name, value in asked.items() if name not in applied}
 
 
@@ -305,4 +307,5 @@ for path in into.rglob("*"):
     os.lchown(path, owner.st_uid, owner.st_gid)
 if commented_out:
     print(f"These settings of the cluster are only comments in postgresql.conf: {', '.join(sorted(commented_out))}.")
+print(f"The data needs a host with the processor {backup.get('processor', 'x86_64')}.")
 print(f"Start Postgres {backup['postgres_major']} on {into}. Replay ends at {lsn_text(stop)}.")

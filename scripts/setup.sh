@@ -4,7 +4,7 @@
 # Usage: scripts/setup.sh [build] [postgres] [runner] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   runner     cargo-nextest, in target/ unless a recent one is installed, xz, and the locale en_US.UTF-8; `make test` needs nothing beyond these three parts
+#   runner     cargo-nextest, in target/ unless a recent one is installed, xz, and two English locales; `make test` needs nothing beyond these three parts
 #   test       the runner, and what the other tiers use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
 #              arping; pgBackRest; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
 #              server, an accessibility checker, an OpenID provider, OCI images of this machine's Postgres, and a registry for them
@@ -60,7 +60,7 @@ rust=()     # Any of: toolchain, components.
 pinned=()   # Versions of Postgres, under target/.
 deny=no
 runner=no
-locale=no
+locales=() # For /usr/lib/locale.
 linters=no
 seaweedfs=no
 azurite=no
@@ -129,11 +129,11 @@ check_faults() {
 }
 
 check_runner() {
-    local version
+    local version name
     # The data of earlier releases is stored with it.
     has xz || packages+=(xz-utils)
-    # A real site's locale. Postgres finds it only among the machine's own.
-    if [ "$(LC_ALL=en_US.UTF-8 locale charmap 2>/dev/null)" != UTF-8 ]; then locale=yes; fi
+    # Locales of real sites. Postgres finds them only among the machine's own.
+    for name in en_US en_GB; do locale -a | grep -x "$name.utf8" >/dev/null || locales+=("$name"); done
     [ -r /usr/share/i18n/locales/en_US ] || packages+=(locales)
     version=$(PATH=$PWD/target/runner/bin:$PATH cargo-nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([0-9.]*\).*/\1/p') &&
         at_least "$version" "$nextest_wanted" || runner=yes
@@ -248,14 +248,14 @@ for part in "${parts[@]}"; do
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [[ $runner$locale$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions =~ ^(no)+$ ]]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]} + ${#locales[@]})) -eq 0 ] && [[ $runner$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions =~ ^(no)+$ ]]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
 [ ${#packages[@]} -eq 0 ] || say "will install the Debian packages: ${packages[*]}"
 [[ " ${rust[*]-} " != *" toolchain "* ]] || say "will install Rust $rust_wanted with rustup, for this user"
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
-[ "$locale" = no ] || say "will compile the locale en_US.UTF-8 into /usr/lib/locale; the machine's default stays"
+[ ${#locales[@]} -eq 0 ] || say "will compile the locales ${locales[*]} into /usr/lib/locale; the machine's default stays"
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
 [ "$axe" = no ] || say "will install the npm package of tests/browser/package.json into target/browser"
 [ "$runner" = no ] || say "will install cargo-nextest $nextest_wanted into target/runner (without micromamba, its build takes some minutes)"
@@ -403,8 +403,10 @@ install_tool() {
 
 [ ${#packages[@]} -eq 0 ] || install_packages
 for what in "${rust[@]}"; do "install_$what"; done
-[ "$locale" = no ] || as_root localedef --no-archive -i en_US -f UTF-8 en_US.UTF-8 ||
-    fail "run as root: localedef --no-archive -i en_US -f UTF-8 en_US.UTF-8"
+for name in "${locales[@]}"; do
+    compile=(localedef --no-archive -i "$name" -f UTF-8 "$name.UTF-8")
+    as_root "${compile[@]}" || fail "run as root: ${compile[*]}"
+done
 [ "$runner" = no ] || install_tool cargo-nextest "$nextest_wanted" target/runner
 [ "$deny" = no ] || install_tool cargo-deny "$deny_wanted" target/tools
 [ "$linters" = no ] || install_linters

@@ -75,7 +75,7 @@ pub fn fetch(
     progress: &Progress,
 ) -> Result<FetchedSettings> {
     write_directory(archive, backup, stop, &Limits::default(), into, progress, &|folder, backup, parameters| {
-        let settings = FetchedSettings::calc(spec.unwrap_or(&backup.spec), parameters);
+        let settings = FetchedSettings::calc(spec.unwrap_or(&backup.spec), backup.postgres_major, parameters);
         folder.put("postgresql.conf", settings.render(stop.timeline).as_bytes()).map(|()| settings)
     })
 }

@@ -2,6 +2,7 @@
 
 use crate::wal::parameters::Parameters;
 use pgstead_types::Timeline;
+use pgstead_types::majors;
 use pgstead_types::settings::Settings;
 
 /// Members have room for so many replication origins. Before Postgres 18, `max_replication_slots` is their limit.
@@ -28,7 +29,7 @@ pub struct FetchedSettings {
 
 impl FetchedSettings {
     /// `spec` is from the backup's manifest. `parameters` are newer, so they win.
-    pub(super) fn calc(spec: &serde_json::Value, parameters: Option<Parameters>) -> Self {
+    pub(super) fn calc(spec: &serde_json::Value, major: u16, parameters: Option<Parameters>) -> Self {
         let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte));
         let asked = spec["settings"].as_object().into_iter().flatten().filter(|(name, _)| is_name(name));
         let asked = asked.filter_map(|(name, value)| Some((name.to_lowercase(), value.as_str()?.to_string())));
@@ -36,6 +37,9 @@ impl FetchedSettings {
         let (mut applied, mut commented_out): (Settings, Settings) =
             asked.partition(|(name, _)| PORTABLE.contains(&name.as_str()) || name.contains('.'));
         applied.entry("timezone".into()).or_insert_with(|| "UTC".into());
+        if majors::OWN_LIMIT_OF_ORIGINS.is_in(major) {
+            applied.entry("max_active_replication_origins".into()).or_insert_with(|| ORIGINS.to_string());
+        }
         let slots = commented_out.get("max_replication_slots").and_then(|count| count.trim().parse::<u32>().ok());
         let mut needed = vec![("max_replication_slots", slots.unwrap_or(0).max(ORIGINS).to_string())];
         if let Some(parameters) = parameters {

@@ -67,8 +67,12 @@ pub const SLOT_SYNC: Since = Since(17);
 pub const CHECKSUMS_BY_DEFAULT: Since = Since(18);
 /// `idle_replication_slot_timeout`.
 pub const IDLE_SLOT_TIMEOUT: Since = Since(18);
+/// `max_active_replication_origins` limits the origins of subscriptions. Before, `max_replication_slots` did.
+pub const OWN_LIMIT_OF_ORIGINS: Since = Since(18);
 /// `pg_class` has `relallfrozen`, which moves its later columns by 4 bytes.
 pub const RELALLFROZEN: Since = Since(18);
+/// Text search and `pg_trgm` change the case of letters as the database's locale provider does, no longer as the C library does.
+pub const TEXT_SEARCH_BY_PROVIDER: Since = Since(18);
 /// `pg_upgrade` carries the planner's statistics over.
 pub const UPGRADE_KEEPS_STATISTICS: Since = Since(18);
 /// `xl_xact_stats_item` has 16 bytes instead of 12.

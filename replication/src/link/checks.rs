@@ -69,6 +69,30 @@ pub async fn of_publisher(session: &Session) -> Result<Vec<String>> {
     Ok([session.values("check the server", &query).await?, of_own_tables(session).await?].concat())
 }
 
+/// Each database of an import takes a slot and a WAL sender, and the first copy two more. Without those, nothing would be copied.
+pub async fn of_senders(session: &Session, databases: usize) -> Result<Vec<String>> {
+    let (needed, link) = (databases + 2, &session.link);
+    let query = format!(
+        "SELECT format('the import needs {needed} of %s, and %s are free; raise it', name, free) FROM (
+           SELECT name, current_setting(name)::int - used AS free FROM (VALUES
+             ('max_replication_slots', (SELECT count(*) FROM pg_replication_slots WHERE slot_name !~ '^{link}_')),
+             ('max_wal_senders', (SELECT count(*) FROM pg_stat_replication WHERE application_name !~ '^{link}_'))) AS limits (name, used)
+         ) AS found WHERE free < {needed}"
+    );
+    session.values("count the free slots and WAL senders", &query).await
+}
+
+/// The copy in an upgrade has this server's settings, and needs a worker for each database. Only a rehearsal has no workers at all.
+pub async fn of_workers(session: &Session, databases: usize) -> Result<Vec<String>> {
+    let query = format!(
+        "SELECT 'the link has {databases} databases; set max_logical_replication_workers to {databases} and max_worker_processes to {}, and restart'
+         WHERE current_setting('max_logical_replication_workers')::int BETWEEN 1 AND {databases} - 1
+           OR current_setting('max_worker_processes')::int <= {databases}",
+        databases + 4
+    );
+    session.values("count the workers", &query).await
+}
+
 /// A subscriber stops at the first change of a table that it lacks.
 pub async fn of_own_tables(session: &Session) -> Result<Vec<String>> {
     let query = "SELECT format('publication %I is FOR ALL TABLES, so the link''s own tables would stop its subscribers; create it \

@@ -35,7 +35,9 @@ pub async fn dump_schema(config: &InstanceConfig, asked: &DumpRequest) -> Result
     let mut args: Vec<String> = fixed.split(' ').chain(anonymous).map(str::to_string).collect();
     args.extend(asked.tables.iter().map(|table| format!("--table={table}")));
     args.push(format!("--dbname={conninfo}"));
-    match config.programs().command(Program::PgDump, args).deadline(DumpRequest::TIME_MAX).output().await {
+    // The restoring session reads amounts of money in this locale.
+    let dump = config.programs().command(Program::PgDump, args).session_options("-c lc_monetary=C".into());
+    match dump.deadline(DumpRequest::TIME_MAX).output().await {
         Ok(output) => Ok(without_psql_commands(&output.stdout)),
         Err(RunError::Failed { stderr, .. }) => Err(obstacle(stderr)),
         Err(error) => Err(obstacle(error.to_string())),

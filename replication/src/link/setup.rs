@@ -39,6 +39,10 @@ impl Sides {
                 obstacles.extend(checks::of_twin(&from).await?);
             }
         }
+        if !self.link.purpose.copies() && !self.link.databases.is_empty() {
+            let from = self.session(Side::From, 0).await?;
+            obstacles.extend(checks::of_workers(&from, self.link.databases.len()).await?);
+        }
         refuse_any(obstacles)?;
         let mut slot_position = Lsn(0);
         for database in self.databases() {

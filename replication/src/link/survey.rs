@@ -58,6 +58,7 @@ pub async fn survey(address: &ServerAddress, more: &BTreeSet<String>, superusers
         survey.add_database(&Session::open(&address.with_database(name), "pgstead_link").await?, superusers).await?;
     }
     survey.add_server(&first, superusers).await?;
+    survey.obstacles.extend(checks::of_senders(&first, survey.databases.len()).await?);
     if let Err(error) = Remote::connect_as_wal_sender(address).await {
         survey.obstacles.push(format!(
             "role {} cannot replicate ({error}); give it REPLICATION, or your provider's role for that",
@@ -162,8 +163,9 @@ impl Survey {
             self.md5_roles = session.values(DOING, super::logins::MD5_ROLES).await?;
         }
         // A role's or a database's own value hides the server's, and is carried with the roles.
-        let settings = "RESET timezone; RESET datestyle; RESET intervalstyle; SELECT lower(name), setting FROM pg_settings
-            WHERE lower(name) IN ('timezone', 'datestyle', 'intervalstyle', 'default_text_search_config', 'max_prepared_transactions')
+        let settings = "RESET timezone; RESET datestyle; RESET intervalstyle; RESET lc_monetary; SELECT lower(name), setting FROM pg_settings
+            WHERE lower(name) IN ('timezone', 'datestyle', 'intervalstyle', 'default_text_search_config', 'max_prepared_transactions',
+                'lc_monetary', 'lc_numeric', 'lc_time')
               AND source IN ('configuration file', 'command line')";
         self.settings = session.rows(DOING, settings).await?.into_iter().map(|[name, value]| (name, value)).collect();
         let (superusers, databases) =
@@ -183,6 +185,8 @@ impl Survey {
              UNION ALL SELECT format('database %1$I is not imported, unless you pass --also-database %1$I', datname) FROM pg_database
                WHERE datallowconn AND NOT datistemplate AND datname <> 'postgres' AND datname <> ALL ({databases})
              UNION ALL SELECT format('the contents of tablespace %I go to the cluster''s volume', spcname) FROM pg_tablespace WHERE oid >= 16384
+             UNION ALL SELECT format('the source preloads %s; give the libraries that you need with --set shared_preload_libraries=', setting)
+               FROM pg_settings WHERE name = 'shared_preload_libraries' AND setting <> ''
              UNION ALL SELECT 'the source keeps WAL for a stopped link without a limit; consider max_slot_wal_keep_size'
                FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1'"
         );

@@ -36,7 +36,7 @@ impl Sides {
         for database in self.databases() {
             for side in self.publishers() {
                 let (publisher, subscriber) = self.pair(side, database).await?;
-                observe(&publisher, &subscriber, &self.slot(database), &mut seen).await?;
+                observe(&publisher, &subscriber, &self.slot(database), self.link.databases.len(), &mut seen).await?;
             }
             let (writer, reader) = self.pair(self.link.writer, database).await?;
             if self.link.state == LinkState::Copying && self.link.purpose.copies() {
@@ -159,7 +159,13 @@ fn number(text: &str) -> u64 {
     text.parse().unwrap_or_default()
 }
 
-async fn observe(publisher: &Session, subscriber: &Session, slot: &str, seen: &mut LinkSeen) -> Result<()> {
+async fn observe(
+    publisher: &Session,
+    subscriber: &Session,
+    slot: &str,
+    databases: usize,
+    seen: &mut LinkSeen,
+) -> Result<()> {
     let errors = match majors::SUBSCRIPTION_STATISTICS.is_in(subscriber.major) {
         false => "0".to_string(),
         true => format!(
@@ -183,14 +189,15 @@ async fn observe(publisher: &Session, subscriber: &Session, slot: &str, seen: &m
     seen.is_disconnected |= found.as_ref().is_none_or(|[active, _]| active != "t");
     let why = match found {
         None => {
-            "the publisher has lost the slot, by a failover or its limit for WAL. Changes are missing, so the link must be made again"
+            "the publisher has lost the slot, by a failover or its limit for WAL. Changes are missing, so the link must be made again".to_string()
         }
-        Some(_) if workers == 0 => {
-            "the subscriber has max_logical_replication_workers = 0; set it to 4, and restart the cluster"
-        }
+        Some(_) if workers < databases as u64 => format!(
+            "the subscriber has max_logical_replication_workers = {workers}; set it to {}, and restart the cluster",
+            databases + 3
+        ),
         Some(_) => return Ok(()),
     };
-    seen.stopped = Some(why.to_string());
+    seen.stopped = Some(why);
     Ok(())
 }
 

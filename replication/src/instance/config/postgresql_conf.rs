@@ -63,6 +63,9 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("wal_log_hints", "on");
     set("max_wal_senders", &applied.floors.get("max_wal_senders").unwrap_or(&MAX_WAL_SENDERS).to_string());
     set("max_replication_slots", &MAX_SLOTS.to_string());
+    if majors::OWN_LIMIT_OF_ORIGINS.is_in(config.major) {
+        set("max_active_replication_origins", &MAX_SLOTS.to_string());
+    }
     set("hot_standby", "on");
     let follow = dynamic.upstream.as_ref();
     let source = follow.and_then(|follow| follow.source.as_ref());

@@ -10,6 +10,7 @@ use crate::instance::disk::sync::sync_tree;
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use crate::tablespaces;
+use pgstead_types::majors;
 use std::time::Duration;
 
 /// The replay grows with the time that the copy took. The caller cancels it by dropping the future.
@@ -82,7 +83,13 @@ async fn replay_to_consistency(config: &InstanceConfig, control: &ControlData) -
         ("max_replication_slots", "64"),
     ];
     let floors = control.floors.iter().map(|(name, value)| format!("{name} = {value}\n"));
-    let conf = fixed.iter().map(|(name, value)| format!("{name} = {}\n", quoted(value))).chain(floors).collect();
+    let origins = majors::OWN_LIMIT_OF_ORIGINS.is_in(config.major).then_some(("max_active_replication_origins", "64"));
+    let conf = fixed
+        .iter()
+        .chain(&origins)
+        .map(|(name, value)| format!("{name} = {}\n", quoted(value)))
+        .chain(floors)
+        .collect();
     let hba = "local all all reject\n".to_string();
     let files = vec![("postgresql.conf", conf), ("pg_hba.conf", hba), ("recovery.signal", String::new())];
     replace_configuration(config, files).await?;

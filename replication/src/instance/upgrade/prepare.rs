@@ -137,6 +137,11 @@ impl UpgradeSurvey {
         obstacles.extend(subscriptions::read(old).await?.iter().filter_map(|found| found.obstacle(database)));
         let changes = collations::changed(collations::used(old).await?, new).await?;
         self.reindex.extend((!changes.is_empty()).then(|| database.to_string()));
+        if changes.iter().any(|(_, change)| matches!(change, Change::Words)) {
+            self.to_do.push(format!(
+                "compute the stored tsvector columns of database {database} again, if they have words outside ASCII"
+            ));
+        }
         obstacles.extend(choice.obstacles(database, &changes));
         Ok(obstacles)
     }
@@ -151,11 +156,12 @@ impl ChangedCollations {
                 Change::Version(version) => {
                     format!("{uses}, whose version changes from {} to {version}", collation.version)
                 }
+                Change::Words => format!("{uses}, by which the new version changes the case of words in text search"),
                 Change::Unavailable { why } => {
                     return Some(Obstacle::new(format!("{uses}, which the new version lacks: {why}"), same_library));
                 }
             };
-            if collation.bounds_partitions {
+            if collation.bounds_partitions && !matches!(change, Change::Words) {
                 return Some(Obstacle::new(
                     format!("{changes}, so rows could be in the wrong range partition"),
                     same_library,

@@ -14,6 +14,7 @@ use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use crate::proc;
 use crate::run::{Output, RunError};
+use pgstead_types::majors;
 use rustix::process::Signal;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -49,6 +50,9 @@ pub(crate) async fn configure(config: &InstanceConfig, old: &ControlData) -> Res
     let mut conf = String::new();
     let mut set = |name: &str, value: &str| conf.push_str(&format!("{name} = {}\n", quoted(value)));
     set("max_replication_slots", "64");
+    if majors::OWN_LIMIT_OF_ORIGINS.is_in(config.major) {
+        set("max_active_replication_origins", "64");
+    }
     // Postgres does not start with room for fewer than two segments.
     set("min_wal_size", &format!("{}MB", (2 * old.segment_bytes) >> 20));
     set("max_wal_size", "2GB");

@@ -113,7 +113,11 @@ async fn by_files(tables: u32) -> anyhow::Result<()> {
         writers.longest_gap(begun).length
     );
 
-    site.run(UPGRADE).await?;
+    // Postgres 18 splits the words of the ICU database in another way. The versions of all collations stay.
+    let refusal =
+        format!("{:#}", bed.run_command(UPGRADE).await.err().context("the upgrade has kept an index of words")?);
+    ensure!(refusal.contains("case of words") && !refusal.contains("version changes from"), "{refusal}");
+    site.run(&format!("{UPGRADE} --reindex")).await?;
     site.judge("app", "the upgrade").await?;
     bed.all_write_again(&writers, LATER).await?;
     let target = bed.read_write("app").await?.with_password(ForeignPostgres::PASSWORD);
@@ -131,7 +135,7 @@ async fn by_rows(tables: u32) -> anyhow::Result<()> {
     site.run("link remove app --yes").await?;
     site.judge("app", "the logical import").await?;
 
-    site.run(&format!("{UPGRADE} --online")).await?;
+    site.run(&format!("{UPGRADE} --online --reindex")).await?;
     site.judge("app", "the online upgrade").await
 }
 

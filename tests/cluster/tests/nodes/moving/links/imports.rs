@@ -15,6 +15,22 @@ async fn give_passwords(bed: &Bed) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Great Britain's locale writes £ before an amount, which the locale C cannot read.
+#[tokio::test]
+async fn a_source_keeps_its_locale_for_money_and_needs_room_for_each_database() -> anyhow::Result<()> {
+    let settings = "wal_level = logical\nlc_monetary = 'en_GB.UTF-8'\nmax_wal_senders = 4";
+    let (bed, source) = (bed(1, &[]).await?, ForeignPostgres::start_with(&postgres_bin()?, &[], settings).await?);
+    source
+        .sql("app", "CREATE TABLE fees (fee money DEFAULT '£1.50' PRIMARY KEY); INSERT INTO fees DEFAULT VALUES")
+        .await?;
+    source.sql("app", "CREATE DATABASE second").await?;
+    source.sql("app", "CREATE DATABASE third").await?;
+    let import = format!("{} --also-database second", import_as("admin", &source, 1)?);
+    refused(&bed, &format!("{import} --also-database third"), &["needs 5 of max_wal_senders"]).await?;
+    run(&bed, &import).await?;
+    becomes(&bed, &bed.superuser("app", "app").await?, "SELECT min(fee) FROM fees", "£1.50").await
+}
+
 #[tokio::test]
 async fn an_import_without_a_superuser_names_each_obstacle_and_takes_over_with_every_commit() -> anyhow::Result<()> {
     let (bed, source) = (bed(1, &[]).await?, source(&postgres_bin()?).await?);
