@@ -8,14 +8,14 @@ use futures::future::{BoxFuture, Either, select};
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use openraft::AsyncRuntime;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 type Request<R> = AppendEntriesRequest<TypeConfig<R>>;
-pub(crate) type Sent<R> = BoxFuture<'static, Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>>>;
-pub(crate) type Answers<R> = BoxStream<'static, Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>;
+pub(crate) type Sent<R> = BoxFuture<'static, Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>;
+pub(crate) type Answers<R> = BoxStream<'static, Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>;
 
-/// openraft takes each answer as proof that the follower has heard the latest request taken from `requests`, and leases rest on that.
-/// So the answer to an overtaken announcement is never passed on, and no request is taken while entries are unanswered.
+/// openraft expects the answers in the order of `requests`, so the answer to an overtaken announcement is never passed on.
+/// No request is taken while entries are unanswered, because it could arrive before them.
 pub(crate) fn answers<R: AsyncRuntime>(
     requests: impl Stream<Item = Request<R>> + Send + Unpin + 'static,
     send: impl Fn(Request<R>) -> Sent<R> + Send + 'static,
@@ -24,8 +24,8 @@ pub(crate) fn answers<R: AsyncRuntime>(
         let (mut requests, send) = state?;
         let mut request: Request<R> = requests.next().await?;
         loop {
-            let (previous, is_empty) = (request.prev_log_id, request.entries.is_empty());
-            let last: Option<LogId> = request.entries.last().map(|entry| entry.log_id).or(previous);
+            let is_empty = request.entries.is_empty();
+            let last: Option<LogId> = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
             let sent = send(request);
             let answer = if is_empty {
                 match select(sent, requests.next()).await {
@@ -41,9 +41,8 @@ pub(crate) fn answers<R: AsyncRuntime>(
             } else {
                 sent.await
             };
-            let goes_on = matches!(answer, Ok(AppendEntriesResponse::Success));
-            let result = answer.map(|answer| answer.into_stream_result(previous, last));
-            return Some((result, goes_on.then_some((requests, send))));
+            let goes_on = matches!(answer, Ok(Ok(accepted)) if accepted == last);
+            return Some((answer, goes_on.then_some((requests, send))));
         }
     });
     Box::pin(answers)

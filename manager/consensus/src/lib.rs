@@ -30,7 +30,7 @@ pub use membership::{Membership, MembershipError, Peer};
 pub use network::{AppendReply, RaftCall, RaftReply, RaftRpc, Transport, TransportError};
 pub use node::{Consensus, InitializeError, ProposeError};
 pub use openraft::AsyncRuntime;
-pub use openraft::impls::TokioRuntime;
+pub use openraft_rt_tokio::TokioRuntime;
 pub use recovery::{RecoveryError, StoreSeen, check_lost, inspect, recover_quorum, start_anew};
 pub use running_raft::{LogPolicy, OpenError, OpenOptions};
 pub use sealed::{HandedOn, Sealed, WitnessCall};

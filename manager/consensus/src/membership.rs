@@ -3,7 +3,7 @@
 use crate::node::{Consensus, ProposeError};
 use crate::type_config::{RaftAddress, TypeConfig};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::TransferLeaderRequest;
 use openraft::{AsyncRuntime, ChangeMembers, Instant, LogIdOptionExt, RaftMetrics};
 use pgstead_types::NodeId;
@@ -20,7 +20,7 @@ pub struct Membership {
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     pub addresses: BTreeMap<NodeId, RaftAddress>,
-    /// Two sets of voters are in force, because a change has not ended; `change_voters` again ends it.
+    /// Several sets of voters are in force, because a change has not ended; `change_voters` again ends it.
     pub changing: bool,
     /// A majority of each of these sets of voters must agree.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
@@ -66,7 +66,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         let config = config.membership();
         Membership {
             voters: config.voter_ids().collect(),
-            learners: config.learner_ids().collect(),
+            learners: config.non_write_voter_ids().collect(),
             addresses: config.nodes().map(|(node, address)| (*node, address.clone())).collect(),
             changing: config.get_joint_config().len() > 1,
             voter_sets: config.get_joint_config().clone(),
@@ -94,8 +94,8 @@ impl<R: AsyncRuntime> Consensus<R> {
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(node, address)])), limit).await
     }
 
-    /// Makes exactly these nodes the voters, by joint consensus. Each must be known and close to the end of the log;
-    /// voters that are left out stay as learners.
+    /// Makes exactly these nodes the voters. That takes one entry if every old majority overlaps every new one, and joint consensus
+    /// otherwise. Each node must be known and close to the end of the log; voters that are left out stay as learners.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>, limit: Duration) -> Result<(), MembershipError> {
         let now = self.membership();
         if let Some(unknown) = voters.iter().find(|node| !now.addresses.contains_key(node)) {
@@ -194,6 +194,10 @@ impl<R: AsyncRuntime> Consensus<R> {
     async fn write_membership(&self, change: ChangeMembers<NodeId, RaftAddress>) -> Result<(), MembershipError> {
         match self.running().raft.change_membership(change, true).await {
             Ok(_) => Ok(()),
+            // A new leader must commit an entry of its own term first. `change` waits for that, and tries again.
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(_),
+            ))) => Err(ProposeError::NoQuorum.into()),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(why))) => Err(refused(why.to_string())),
             Err(error) => Err(self.propose_error(error).into()),
         }

@@ -19,8 +19,8 @@ use openraft::errors::{
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pgstead_types::record::Record;
@@ -218,7 +218,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
 }
 
 impl Connection {
-    /// The timeout for a Raft call without entries. openraft cancels the call at the hard limit of `option`.
+    /// The timeout for a Raft call without entries. openraft waits for an answer beyond the limits of `option`, and counts it.
     fn answer_limit(&self, option: &RPCOption) -> Duration {
         option.soft_ttl().max(self.timing.answer_limit())
     }
@@ -253,7 +253,7 @@ impl Connection {
         &self,
         rpc: AppendEntriesRequest<TypeConfig<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
+    ) -> Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let limit = match rpc.entries.is_empty() {
             true => self.answer_limit(&option),
             false => option.soft_ttl().max(self.timing.append_limit()),
@@ -272,12 +272,14 @@ impl Connection {
             leader_has_flushed,
         };
         match self.call::<R>(RPCTypes::AppendEntries, call, limit).await? {
-            RaftReply::Append(reply) => Ok(match reply {
-                AppendReply::Success => AppendEntriesResponse::Success,
-                AppendReply::Partial(upto) => AppendEntriesResponse::PartialSuccess(upto.map(Into::into)),
-                AppendReply::Conflict => AppendEntriesResponse::Conflict,
-                AppendReply::HigherVote(ballot) => AppendEntriesResponse::HigherVote(ballot.into()),
-            }),
+            RaftReply::Append(AppendReply::Success) => Ok(Ok(last.or(rpc.prev_log_id))),
+            RaftReply::Append(AppendReply::Partial(upto)) => Ok(Ok(upto.map(Into::into))),
+            RaftReply::Append(AppendReply::HigherVote(ballot)) => Ok(Err(AppendError::HigherVote(ballot.into()))),
+            // Without a hint, openraft finds the end of the common log by a binary search.
+            reply @ RaftReply::Append(AppendReply::Conflict) => match rpc.prev_log_id {
+                Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+                None => Err(unexpected::<R>("first append", &reply)),
+            },
             other => Err(unexpected::<R>("append", &other)),
         }
     }
@@ -352,7 +354,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
+    ) -> Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         self.append::<R>(rpc, option).await
     }
 
@@ -362,10 +364,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>,
-            RPCError<TypeConfig<R>>,
-        >,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>, RPCError<TypeConfig<R>>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
@@ -446,5 +445,5 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
 }
 
 fn vote_parts<R: AsyncRuntime>(rpc: VoteRequest<TypeConfig<R>>) -> (Ballot, Option<LogPosition>, bool) {
-    (rpc.vote.into(), rpc.last_log_id.map(|id: LogId| id.into()), rpc.leadership_transfer)
+    (rpc.vote.into(), rpc.last_log_id.map(|id: LogId| id.into()), rpc.leadership_transfer_from.is_some())
 }

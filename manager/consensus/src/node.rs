@@ -14,9 +14,7 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError as RaftInitializeError,
     LinearizableReadError, RaftError,
 };
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::{AsyncRuntime, Instant, LinearizerOption};
 use pgstead_types::record::{Applied, Command, Record, Refusal};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId, Tick};
@@ -211,7 +209,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
 
     /// Ends this node's part, for all clones, and gives its file back. A process that ends without it loses nothing that
-    /// was acknowledged; a handle that is merely dropped ends nothing.
+    /// was acknowledged.
     pub async fn stop(&self) {
         self.running().stop().await;
     }
@@ -271,10 +269,10 @@ impl<R: AsyncRuntime> Consensus<R> {
                     leader_commit: committed.map(Into::into),
                 };
                 let reply = match raft.append_entries(request).await.map_err(RaftError::unwrap_fatal)? {
-                    AppendEntriesResponse::Success => AppendReply::Success,
-                    AppendEntriesResponse::PartialSuccess(upto) => AppendReply::Partial(upto.map(Into::into)),
-                    AppendEntriesResponse::Conflict => AppendReply::Conflict,
-                    AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(vote.into()),
+                    // openraft accepts all entries of a request, or none.
+                    Ok(_) => AppendReply::Success,
+                    Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+                    Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(vote.into()),
                 };
                 if !matches!(reply, AppendReply::HigherVote(_)) {
                     let mut heard = self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner);
@@ -287,13 +285,14 @@ impl<R: AsyncRuntime> Consensus<R> {
                 RaftReply::Append(reply)
             }
             RaftCall::Vote { ballot, last, leadership_transfer } => {
-                let request =
-                    VoteRequest { vote: ballot.into(), last_log_id: last.map(Into::into), leadership_transfer };
+                let mut request = VoteRequest::new(ballot.into(), last.map(Into::into));
+                if leadership_transfer {
+                    request.leadership_transfer_from = running.predecessor_of(ballot).await?;
+                }
                 vote_reply(raft.vote(request).await.map_err(RaftError::unwrap_fatal)?)
             }
-            RaftCall::PreVote { ballot, last, leadership_transfer } => {
-                let request =
-                    VoteRequest { vote: ballot.into(), last_log_id: last.map(Into::into), leadership_transfer };
+            RaftCall::PreVote { ballot, last, .. } => {
+                let request = VoteRequest::new(ballot.into(), last.map(Into::into));
                 vote_reply(raft.pre_vote(request).await.map_err(RaftError::unwrap_fatal)?)
             }
             RaftCall::Snapshot { ballot, snapshot } => install(running, ballot, snapshot).await?,

@@ -9,8 +9,8 @@ use crate::store::envelope::{Ballot, LogPosition};
 use crate::store::state_machine::StateMachine;
 use crate::store::writer::Writer;
 use crate::store::{AddressBook, Flush, Store, StoreAt, StoreError, chain};
-use crate::timing::{Timing, pace_heartbeats};
-use crate::type_config::TypeConfig;
+use crate::timing::Timing;
+use crate::type_config::{TypeConfig, Vote};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::async_runtime::{Oneshot, OneshotSender};
 use openraft::errors::{Fatal, RaftError};
@@ -96,9 +96,6 @@ impl<R: AsyncRuntime> RunningRaft<R> {
         let running =
             Self { raft: raft.clone(), writer, addresses, pre_votes, recovery, erased, is_replaced: Arc::default() };
         running.follow(published.clone());
-        if timing.allows_for_distance() {
-            drop(R::spawn(pace_heartbeats(raft.clone(), published.leadership.clone(), timing.heartbeat)));
-        }
         // openraft reports what it found in the store only once its task has begun.
         let found = raft.with_raft_state(|state| *state.membership_state.effective().log_id()).await;
         if let Ok(found) = found {
@@ -150,13 +147,20 @@ impl<R: AsyncRuntime> RunningRaft<R> {
                 entries: Vec::new(),
                 leader_commit: last,
             };
-            self.raft.append_entries(request).await.map_err(RaftError::unwrap_fatal)?;
+            self.raft.append_entries(request).await.map(drop).map_err(RaftError::unwrap_fatal)?;
         }
         Ok(())
     }
 
+    /// The leader that has handed over to `candidate`, if this node follows it. openraft ignores only that leader's lease.
+    /// A vote request does not name it, but a successor stands in the next term, and a term has one leader.
+    pub async fn predecessor_of(&self, candidate: Ballot) -> Result<Option<Vote>, Fatal<TypeConfig<R>>> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await?;
+        Ok((own.committed && own.leader_id.term.checked_add(1) == Some(candidate.term)).then_some(own))
+    }
+
     pub async fn stop(&self) {
-        self.raft.shutdown().await.ok(); // An error is the panic of a task that has ended anyway.
+        self.raft.try_shutdown().await.ok(); // An error is the panic of a task that has ended anyway.
         let (answer, closed) = R::Oneshot::channel();
         self.writer.close(move |result| drop(answer.send(result)));
         closed.await.ok();
@@ -205,9 +209,8 @@ fn raft_config(deployment: DeploymentId, timing: Timing, log: LogPolicy) -> Resu
     let ms = |of: Duration| u64::try_from(of.as_millis()).unwrap_or(u64::MAX);
     let config = openraft::Config {
         cluster_name: deployment.to_string(),
-        heartbeat_interval: ms(timing.openraft_heartbeat_interval()),
-        enable_heartbeat: !timing.allows_for_distance(),
-        election_timeout_min: ms(timing.openraft_election_min()),
+        heartbeat_interval: ms(timing.heartbeat),
+        election_timeout_min: ms(timing.election_min),
         election_timeout_max: ms(timing.election_max),
         install_snapshot_timeout: ms(timing.snapshot_limit()),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(log.snapshot_every),
@@ -216,7 +219,7 @@ fn raft_config(deployment: DeploymentId, timing: Timing, log: LogPolicy) -> Resu
         replication_lag_threshold: (log.snapshot_every + log.keep) * 2,
         // A node that comes back from behind a partition does not raise the term and unseat a healthy leader.
         enable_pre_vote: Some(true),
-        // A restarted leader must be elected again, because its record may be older than the one that it had applied.
+        // A restarted leader waits for an election timeout and asks for pre-votes. Otherwise it could unseat its successor.
         enable_leader_restore: Some(false),
         // A node that was a worker for a moment may erase its Raft log after the controller has matched that log again.
         allow_log_reversion: Some(true),

@@ -4,7 +4,7 @@
 
 use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder, leader_id_std};
 use openraft::vote::RaftLeaderId;
-use openraft::{AsyncRuntime, OptionalSend, RaftTypeConfig};
+use openraft::{AsyncRuntime, ChangeMembers, OptionalSend, RaftTypeConfig};
 use pgstead_types::NodeId;
 use pgstead_types::record::{Applied, Command, Refusal};
 use serde::{Deserialize, Serialize};
@@ -17,13 +17,12 @@ pub(crate) type LeaderId = leader_id_std::LeaderId<u64, NodeId>;
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Payload = openraft::EntryPayload<Change, NodeId, RaftAddress>;
+pub(crate) type Payload = openraft::EntryPayload<Change, RaftMembership>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type RaftMembership = openraft::Membership<NodeId, RaftAddress>;
-pub(crate) type EffectiveMembership = openraft::StoredMembership<CommittedLeaderId, NodeId, RaftAddress>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, NodeId, RaftAddress>;
-pub(crate) type Snapshot =
-    openraft::Snapshot<CommittedLeaderId, NodeId, RaftAddress, Arc<pgstead_types::record::Record>>;
+pub(crate) type EffectiveMembership = openraft::StoredMembership<CommittedLeaderId, RaftMembership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, RaftMembership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, RaftMembership, Arc<pgstead_types::record::Record>>;
 
 /// The address of a node's daemon. It can change, so it never identifies the node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -110,6 +109,8 @@ impl<R: AsyncRuntime> RaftTypeConfig for TypeConfig<R> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = RaftMembership;
+    type MembershipEdit = ChangeMembers<NodeId, RaftAddress>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = R;

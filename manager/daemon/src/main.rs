@@ -455,7 +455,7 @@ fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
 }
 
 /// Logs plain text at level INFO, unless `PGSTEAD_LOG` sets another filter. openraft is limited to errors, because it warns of every
-/// unanswered heartbeat. `network::reachability` logs an unreachable node once instead.
+/// failed append. `network::reachability` logs an unreachable node once instead.
 fn log_to_stderr() {
     let filter = EnvFilter::try_from_env("PGSTEAD_LOG")
         .unwrap_or_else(|_| EnvFilter::new("info,openraft=error,object_store=warn"));

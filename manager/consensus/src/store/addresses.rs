@@ -5,8 +5,7 @@ use pgstead_types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The nodes' addresses from the latest Raft membership. Connections look them up at each call, because openraft keeps a connection when
-/// only its address changes.
+/// The nodes' addresses from the latest Raft membership. Each call looks its address up, so it follows a change at once.
 #[derive(Clone, Default)]
 pub(crate) struct AddressBook(Arc<Mutex<BTreeMap<NodeId, RaftAddress>>>);
 

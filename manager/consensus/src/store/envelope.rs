@@ -100,7 +100,7 @@ impl From<Ballot> for Vote {
     }
 }
 
-/// The voters and learners of the Raft group. There are two sets of voters during a change of membership.
+/// The voters and learners of the Raft group. There are several sets of voters during a joint change of membership.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredMembership {
     pub voter_sets: Vec<BTreeSet<NodeId>>,
@@ -120,6 +120,9 @@ impl StoredMembership {
     fn into_raft(self) -> Result<RaftMembership, String> {
         if self.voter_sets.is_empty() && self.nodes.is_empty() {
             return Ok(RaftMembership::default()); // Nothing is known yet; only a snapshot of nothing has it.
+        }
+        if self.voter_sets.iter().any(BTreeSet::is_empty) {
+            return Err("a set of voters is empty".into());
         }
         RaftMembership::new(self.voter_sets, self.nodes).map_err(|error| error.to_string())
     }

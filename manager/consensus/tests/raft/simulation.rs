@@ -1,9 +1,9 @@
-//! Three nodes on openraft's simulated runtime, with stores in memory: one seed, one course of events.
+//! Three nodes on the simulated runtime, with stores in memory: one seed, one course of events.
 
 use crate::support::medium::{Medium, Survives};
 use crate::support::{Wire, address, found, id, open, options, token};
-use openraft_rt_sim::SimRuntime;
 use pgstead_consensus::{AsyncRuntime, Consensus, Flush, Leadership, LogPolicy, OpenOptions, StoreAt, Timing};
+use pgstead_sim_runtime::SimRuntime;
 use pgstead_types::record::{ClusterChange, Command};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::ClusterSpec;
@@ -108,6 +108,11 @@ fn run(seed: u64) -> Vec<String> {
         }
     });
     Arc::try_unwrap(noted).map_or_else(|noted| noted.lock().unwrap().clone(), |noted| noted.into_inner().unwrap())
+}
+
+#[test]
+fn the_simulated_runtime_passes_openrafts_own_suite() {
+    openraft::testing::runtime::Suite::<SimRuntime>::test_all_on(&mut SimRuntime::with_seed(1));
 }
 
 #[test]

@@ -5,11 +5,11 @@ use crate::support::medium::{Medium, Survives};
 use crate::support::{DEPLOYMENT, address, found, id};
 use futures::future::{BoxFuture, FutureExt};
 use openraft::async_runtime::Instant;
-use openraft_rt_sim::SimRuntime;
 use pgstead_consensus::{
     AsyncRuntime, Consensus, Flush, LogPolicy, OpenOptions, RaftAddress, RaftCall, RaftReply, RaftRpc, StoreAt, Timing,
     Transport, TransportError, Witness, WitnessCall,
 };
+use pgstead_sim_runtime::SimRuntime;
 use pgstead_types::access::tokens::FOUNDING;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::{Command, JoinToken, WitnessRecord};

@@ -1,4 +1,4 @@
-//! Runs the real Raft on virtual time. Every node runs `pgstead-consensus` on openraft's simulated runtime, with its redb file in memory.
+//! Runs the real Raft on virtual time. Every node runs `pgstead-consensus` on the simulated runtime, with its redb file in memory.
 //! The simulation advances it until a given time, or until something changes.
 
 #[path = "../../../../manager/consensus/tests/raft/support/medium.rs"]
@@ -11,11 +11,11 @@ use crate::world::{DEPLOYMENT, node_id};
 use futures::FutureExt;
 use futures::future::{BoxFuture, select};
 use medium::{Medium, Survives};
-use openraft_rt_sim::{SimInstant, SimRuntime};
 use pgstead_consensus::{
     AsyncRuntime, Consensus, Flush, LogPolicy, OpenOptions, RaftAddress, RaftReply, RaftRpc, StoreAt, Transport,
     TransportError,
 };
+use pgstead_sim_runtime::SimRuntime;
 use pgstead_types::record::{Command, Record};
 use pgstead_types::{NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
@@ -314,6 +314,5 @@ impl Drop for RealRaft {
 }
 
 fn tick() -> Tick {
-    let now = SimInstant::try_now().expect("called inside the runtime");
-    Tick::default() + now.elapsed_since_start()
+    Tick::default() + SimRuntime::elapsed()
 }

@@ -14,8 +14,7 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("manager/types", Some(&[])),
     ("manager/core", Some(&[TYPES])),
     ("manager/agent", Some(&[TYPES])),
-    ("manager/consensus", Some(&[TYPES])),
-    ("manager/consensus/histogram", Some(&[])),
+    ("manager/consensus", Some(&[TYPES, "pgstead-sim-runtime"])),
     ("manager/gateway", Some(&[TYPES])),
     ("manager/api", Some(&[TYPES, "pgstead-api-macros"])),
     ("manager/api/macros", Some(&[])),
@@ -31,6 +30,7 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("images", Some(&[])),
     ("drills", Some(&[TYPES, "pgstead-core", "pgstead-api", "pgstead-cli", "pgstead-proc"])),
     ("tests/sim", None),
+    ("tests/sim/runtime", Some(&[])),
     ("tests/model", None),
     ("tests/cluster", None),
     ("tests/bench", None),
@@ -47,8 +47,9 @@ const SIMULATED: &[&str] = &["manager/core", "manager/agent", "manager/consensus
 
 /// Third parties that only some rooms may name, so that one folder changes when they do.
 const ONLY_IN: &[(&str, &[&str])] = &[
-    ("openraft", &["manager/consensus", "tests/sim"]),
-    ("openraft-rt-sim", &["manager/consensus", "tests/sim"]),
+    ("openraft", &["manager/consensus"]),
+    ("openraft-rt", &["tests/sim/runtime"]),
+    ("openraft-rt-tokio", &["manager/consensus", "tests/sim/runtime"]),
     ("object_store", &["backups"]),
     ("redb", &["manager/consensus", "tests/sim"]),
 ];
@@ -203,12 +204,7 @@ fn every_crate_takes_its_lints_versions_and_licence_from_the_workspace() {
         if !inherits("lints", "workspace") {
             faults.push(format!("{folder}: [lints] workspace = true is missing"));
         }
-        // A crate that stands in for a published one has that one's version.
-        let stands_in = !manifest["package"]["name"].as_str().is_some_and(|name| name.starts_with("pgstead"));
-        if !stands_in && !inherits("package", "version") {
-            faults.push(format!("{folder}: version.workspace = true is missing"));
-        }
-        for key in ["edition", "rust-version", "license", "publish"] {
+        for key in ["version", "edition", "rust-version", "license", "publish"] {
             if !inherits("package", key) {
                 faults.push(format!("{folder}: {key}.workspace = true is missing"));
             }

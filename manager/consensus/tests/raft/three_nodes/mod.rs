@@ -348,7 +348,7 @@ async fn leadership_is_handed_on_when_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn voters_change_by_joint_consensus_and_leave() {
+async fn voters_change_and_leave() {
     let world = World::of_three().await;
     let leader = world.node(1);
     let unknown = leader.change_voters(voters([1, 2, 4]), LIMIT).await.unwrap_err();
