@@ -44,6 +44,7 @@ def make(target: str, minutes: float) -> Part:
     return Part(target, minutes * 60, command=f"make {target}", is_in_ci=False)
 
 
+DEPLOYMENTS = "'binary_id(pgstead-cluster-tests::nodes) - test(data_of_releases::) - test(drills::)'"
 ALWAYS = [make("verify", 30), make("test", 15)]
 ROTATING = [
     # The debug build takes the release's place, so this tests everything about the package but its size.
@@ -52,6 +53,22 @@ ROTATING = [
         240,
         command="PGSTEAD_BIN=target/debug/pgstead COMPRESSION_LEVEL=1 make package",
         about="packaging package",
+    ),
+    # `make test` takes the newest Postgres.
+    *(
+        Part(
+            f"postgres-{major}",
+            420,
+            command=f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} scripts/test.sh quick {DEPLOYMENTS}",
+            about="majors",
+        )
+        for major in (15, 16, 17)
+    ),
+    Part(
+        "table-recovery-17",
+        300,
+        command="scripts/setup.sh postgres-tier && PGSTEAD_TEST_MAJOR=17 scripts/test.sh postgres table_recovery::",
+        about="table_recovery",
     ),
     Part("package", 2100, command="make package"),
     Part(

@@ -56,6 +56,8 @@ pub const STANDBY_DECODING: Since = Since(16);
 pub const ALLOW_ALTER_SYSTEM: Since = Since(17);
 /// Event triggers on `login`, and the setting `event_triggers`.
 pub const LOGIN_TRIGGERS: Since = Since(17);
+/// The privilege `MAINTAIN` on tables.
+pub const MAINTAIN: Since = Since(17);
 /// `db_user_namespace` is gone.
 pub const NO_USER_NAMESPACE: Since = Since(17);
 /// `pg_rewind` accepts a tablespace that is a directory in `pg_tblspc`.

@@ -6,6 +6,7 @@ use super::logins::keyed_hash;
 use super::session::{Session, THIS_DATABASE, text_array};
 use crate::remote::{quote_identifier, quote_literal};
 use pgstead_types::links::{Link, Purpose, Side};
+use pgstead_types::majors;
 
 const KIND: &str = "role fact";
 const DOING: &str = "copy the roles";
@@ -37,7 +38,8 @@ pub async fn reads_passwords(session: &Session) -> Result<bool> {
 
 /// An import's roles lose every right that leads to the host, unless the operator has named them.
 fn facts(link: &Link, catalog: &str, reader: &Session) -> String {
-    let (names, database, major) = (names_for(link), quote_literal(&reader.database), reader.major);
+    let (names, database) = (names_for(link), quote_literal(&reader.database));
+    let has_grant_options = majors::GRANT_OPTIONS.is_in(reader.major);
     let is_own = link.purpose != Purpose::Import;
     let trusted = format!("({is_own} OR name = ANY ({}))", text_array(&link.superusers));
     let login = if catalog == "pg_authid" { "rolcanlogin" } else { "rolcanlogin AND (trusted OR NOT rolsuper)" };
@@ -48,7 +50,7 @@ fn facts(link: &Link, catalog: &str, reader: &Session) -> String {
         "rolcreatedb",
         "rolbypassrls",
         "rolsuper AND trusted",
-        &format!("rolcreaterole AND (trusted OR {major} > 15)"),
+        &format!("rolcreaterole AND (trusted OR {has_grant_options})"),
         &format!("rolreplication AND {is_own}"),
     ];
     let options = options.map(no).join(", ");
@@ -60,7 +62,7 @@ fn facts(link: &Link, catalog: &str, reader: &Session) -> String {
          UNION ALL SELECT format('ALTER ROLE %I VALID UNTIL %L', name, rolvaliduntil), format('ALTER ROLE %I VALID UNTIL ''infinity''', name) FROM roles WHERE rolvaliduntil IS NOT NULL
          UNION ALL SELECT format('ALTER ROLE %I PASSWORD %L', name, nullif(rolpassword, '********')), '' FROM roles
          UNION ALL SELECT format('GRANT %I TO %I%s', of.name, roles.name, CASE
-             WHEN {major} > 15 THEN format(' WITH ADMIN %s, INHERIT %s, SET %s', bool_or(admin_option)::text,
+             WHEN {has_grant_options} THEN format(' WITH ADMIN %s, INHERIT %s, SET %s', bool_or(admin_option)::text,
                bool_or(coalesce((to_jsonb(m) ->> 'inherit_option')::bool, rolinherit))::text, bool_or(coalesce((to_jsonb(m) ->> 'set_option')::bool, true))::text)
              WHEN bool_or(admin_option) THEN ' WITH ADMIN OPTION' END), format('REVOKE %I FROM %I CASCADE', of.name, roles.name)
            FROM pg_auth_members m JOIN roles ON roles.id = member JOIN names of ON of.id = roleid WHERE of.name !~ '^pgstead_' AND (trusted

@@ -7,6 +7,7 @@ use super::roles::{self, ROLE_NAMES};
 use super::session::{Session, text_array};
 use super::suspension::{KEPT_PATH, PINNED, SUSPENDED};
 use pgstead_types::links::{Link, Purpose, Side};
+use pgstead_types::majors;
 use std::collections::{BTreeMap, BTreeSet};
 
 const KIND: &str = "first definition";
@@ -102,7 +103,7 @@ pub async fn differences(link: &Link, writer: &Session, reader: &Session) -> Res
     for (session, kind) in [(reader, PINNED), (reader, KEPT_PATH), (writer, KEPT_PATH)] {
         own.extend(notes(session, kind).await?.keys().map(|function| format!("the search_path of {function}")));
     }
-    let knows_maintain = writer.major.min(reader.major) >= 17;
+    let knows_maintain = majors::MAINTAIN.is_in(writer.major.min(reader.major));
     for shape in [&mut wanted, &mut held] {
         shape.retain(|name, _| !own.contains(name) && (knows_maintain || !name.starts_with("privilege MAINTAIN ")));
     }

@@ -33,7 +33,7 @@ impl Session {
         if self.has_subscription(name).await? {
             return Ok(());
         }
-        let failover = if self.major.min(publisher.major) >= 17 { ", failover = true" } else { "" };
+        let failover = if majors::SLOT_SYNC.is_in(self.major.min(publisher.major)) { ", failover = true" } else { "" };
         let origin = if is_two_way { ", origin = none" } else { "" };
         // Without `synchronous_commit`, the slot would advance past rows that a failover of the subscriber loses.
         let create = format!(

@@ -155,8 +155,17 @@ pub fn spawn_piped(program: &Path, args: &[&str]) -> anyhow::Result<Child> {
         .with_context(|| format!("{} cannot be run", program.display()))
 }
 
-/// Returns the `bin` directory of the newest known Postgres that Debian's packages have installed. New clusters get the same one.
+/// Returns the `bin` directory of the Postgres that testbeds use: the version in `PGSTEAD_TEST_MAJOR`, or else the newest known one of
+/// Debian's packages.
 pub fn postgres_bin() -> anyhow::Result<PathBuf> {
+    if let Ok(major) = std::env::var("PGSTEAD_TEST_MAJOR") {
+        let packaged = PathBuf::from(format!("/usr/lib/postgresql/{major}/bin"));
+        return if packaged.join("postgres").exists() {
+            Ok(packaged)
+        } else {
+            crate::fixtures::Pinned::of(&major)?.bin()
+        };
+    }
     let entries = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let bins = entries.map(|entry| entry.path().join("bin")).filter(|bin| bin.join("postgres").exists());
     let major = |bin: &PathBuf| bin.parent()?.file_name()?.to_str()?.parse::<u16>().ok();

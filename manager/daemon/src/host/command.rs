@@ -1,7 +1,7 @@
 //! The only module of this crate that starts other processes. Guards and the gateway are started from the path of the running daemon, so
 //! that all three have the same version when they start.
 
-use super::config::GatewayConfig;
+use super::config::{GatewayConfig, User, users, users_in};
 use super::files::Layout;
 use pgstead_gateway::processes::Slot;
 use pgstead_replication::proc::ProcessId;
@@ -97,11 +97,14 @@ pub fn locales() -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// A user's line from any source that `nsswitch.conf` names. `key` is a name or a uid.
+/// Looks in `/etc/passwd` first, so that a local user does not depend on a directory service such as SSSD or LDAP.
 #[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
-pub fn passwd_entry(key: &str) -> Option<String> {
-    let output = Command::new("getent").args(["passwd", "--", key]).stdin(Stdio::null()).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+pub fn user_named(name: &str) -> Option<User> {
+    let named = |users: Vec<User>| users.into_iter().find(|user| user.name == name);
+    named(users()).or_else(|| {
+        let output = Command::new("getent").args(["passwd", "--", name]).stdin(Stdio::null()).output().ok()?;
+        named(users_in(&String::from_utf8_lossy(&output.stdout)))
+    })
 }
 
 /// The daemon's last lines in the journal, with systemd's own about it.

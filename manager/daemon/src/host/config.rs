@@ -506,26 +506,17 @@ pub struct User {
     pub gid: u32,
 }
 
-pub fn user_named(name: &str) -> Option<User> {
-    find_user(name, |user| user.name == name)
-}
-
 fn current_user() -> Option<String> {
     let uid = rustix::process::geteuid().as_raw();
-    find_user(&uid.to_string(), |user| user.uid == uid).map(|user| user.name)
+    users().into_iter().find(|user| user.uid == uid).map(|user| user.name)
 }
 
-/// Looks in `/etc/passwd` first, so that a local user does not depend on a directory service such as SSSD or LDAP.
-fn find_user(key: &str, is_it: impl Fn(&User) -> bool) -> Option<User> {
-    let from_services = || users_in(&super::command::passwd_entry(key)?).into_iter().find(&is_it);
-    users().into_iter().find(&is_it).or_else(from_services)
-}
-
-fn users() -> Vec<User> {
+/// The users in `/etc/passwd`.
+pub(super) fn users() -> Vec<User> {
     users_in(&std::fs::read_to_string("/etc/passwd").unwrap_or_default())
 }
 
-fn users_in(text: &str) -> Vec<User> {
+pub(super) fn users_in(text: &str) -> Vec<User> {
     let parse = |line: &str| {
         let mut fields = line.split(':');
         let name = fields.next()?.to_string();

@@ -1,12 +1,13 @@
 //! Prepares the host for the daemon: reads the node's identity, locks the data directory, finds Postgres and binds the port.
 
-use crate::host::config::{NodeConfig, user_named};
+use crate::host::command::user_named;
+use crate::host::config::NodeConfig;
+use crate::host::files;
 use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
 use crate::host::installations::{self, Installations};
 use crate::host::saved_keys::SavedKeys;
 use crate::host::saved_settings::SavedSettings;
-use crate::host::{command, files};
 use crate::network::peers::Peers;
 use crate::runtimes::Runtimes;
 use anyhow::{Context, bail};

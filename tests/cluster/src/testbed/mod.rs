@@ -135,6 +135,10 @@ impl Testbed {
         let binary = command::pgstead_binary()?;
         // A killed test may have left a filter for these users.
         clear_containers(place.node_port, setup.nodes);
+        let postgres = match std::env::var_os("PGSTEAD_TEST_MAJOR").filter(|_| !setup.config.contains("postgres_bin")) {
+            Some(_) => format!("postgres_bin = [{:?}]\n", command::postgres_bin()?),
+            None => String::new(),
+        };
         let mut nodes = Vec::new();
         for number in 1..=setup.nodes {
             let folder = place.folder.join(format!("n{number}"));
@@ -165,7 +169,7 @@ impl Testbed {
             let region =
                 setup.wan.as_ref().map(|wan| format!("region = \"{}\"\n", wan.region(number))).unwrap_or_default();
             let text = format!(
-                "name = \"{}\"\nhost = \"{}\"\nport = {}\nzone = \"z{zone}\"\ndata_dir = \"{}\"\n{region}{run_as}\
+                "name = \"{}\"\nhost = \"{}\"\nport = {}\nzone = \"z{zone}\"\ndata_dir = \"{}\"\n{region}{run_as}{postgres}\
                  ports = {{ first = {}, last = {} }}\n{}\n{pool}",
                 node.name,
                 node.host,
@@ -332,7 +336,9 @@ impl Testbed {
 
     /// Creates a cluster and waits until it is healthy.
     pub async fn create_cluster(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterView> {
-        let (client, spec) = (self.client()?, &self.with_test_runtime(spec).await?);
+        let (client, mut spec) = (self.client()?, self.with_test_runtime(spec).await?);
+        crate::fixtures::site::make_ordinary(&mut spec);
+        let spec = &spec;
         // Retrying the cluster's creation is safe if the node was unreachable or had no controller, because it has then created nothing.
         let asked = async || match client.create_cluster(spec).await {
             Err(error @ ClientError::Unreachable { .. }) => Err(error.to_string()),
@@ -356,7 +362,9 @@ impl Testbed {
         if let Err(why) = self.wait_for(&what, deadline, ended).await? {
             bail!("{what}: {why}");
         }
-        self.wait_healthy(&spec.name, deadline).await
+        let view = self.wait_healthy(&spec.name, deadline).await?;
+        self.add_ordinary_objects(&spec.name).await?;
+        Ok(view)
     }
 
     /// Waits until the cluster is healthy, every expected standby is in the sync set, and no member has a step in progress.

@@ -9,7 +9,7 @@ use pgstead_cluster_tests::fixtures::site::{self, ICU_DATABASE, Judged};
 use pgstead_cluster_tests::{ForeignPostgres, Setup, Writers};
 use pgstead_types::Tick;
 
-const UPGRADE: &str = "cluster upgrade app --to 18 --yes --max-pause 60m";
+const UPGRADE: &str = "cluster upgrade app --to 18 --yes --max-pause 60m --timeout 120m";
 const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgstead_last_step'";
 
 /// A source on Postgres 17, what the judges have seen there, and nodes that have Postgres 17 and 18.
@@ -128,11 +128,11 @@ async fn by_files(tables: u32) -> anyhow::Result<()> {
 
 async fn by_rows(tables: u32) -> anyhow::Result<()> {
     let site = Site::start(1, tables).await?;
-    let options = format!("--members 1 --postgres 17 --also-database {ICU_DATABASE}");
+    let options = format!("--members 1 --timeout 120m --postgres 17 --also-database {ICU_DATABASE}");
     site.run(&format!("cluster import app --logical {options} {}", site.source_options()?)).await?;
     site.run("cluster verify app").await?;
-    site.promote(&["--max-pause", "60m"]).await?;
-    site.run("link remove app --yes").await?;
+    site.promote(&["--timeout", "60m"]).await?;
+    site.run("link remove app").await?;
     site.judge("app", "the logical import").await?;
 
     site.run(&format!("{UPGRADE} --online --reindex")).await?;

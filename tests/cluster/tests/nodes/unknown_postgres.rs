@@ -7,15 +7,14 @@ use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test]
 async fn an_unknown_version_is_named_and_no_cluster_gets_it() -> anyhow::Result<()> {
-    let (mut bed, unknown) = (Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?, majors::NEWEST + 1);
+    let setup = Setup { nodes: 1, config: format!("postgres_bin = [{:?}]", postgres_bin()?), ..Setup::default() };
+    let (mut bed, unknown) = (Bed::prepared(setup).await?, majors::NEWEST + 1);
     let (bin, config) = (bed.folder().join("newer"), bed.node(1).config());
     std::fs::create_dir(&bin)?;
     std::fs::write(bin.join("postgres"), format!("#!/bin/sh\necho 'postgres (PostgreSQL) {unknown}.1'\n"))?;
     std::fs::set_permissions(bin.join("postgres"), std::fs::Permissions::from_mode(0o755))?;
-    std::fs::write(
-        &config,
-        format!("postgres_bin = {:?}\n{}", [postgres_bin()?, bin], std::fs::read_to_string(&config)?),
-    )?;
+    let text = std::fs::read_to_string(&config)?.replace("postgres_bin = [", &format!("postgres_bin = [{bin:?}, "));
+    std::fs::write(&config, text)?;
     bed.found().await?;
 
     let why = format!("does not know Postgres {unknown}");

@@ -11,9 +11,9 @@ fn compares_a_major(line: &str) -> bool {
         digits.parse().is_ok_and(|number: u16| (10..30).contains(&number))
     };
     words.windows(3).any(|three| {
-        let is_major = three[0].to_lowercase().contains("major");
+        let is_major = three[0].to_lowercase().contains("major") && !three[0].ends_with(".len()");
         (is_major && ["<", "<=", ">", ">=", "==", "!="].contains(&three[1]) && is_version(three[2]))
-            || (three[0] == "match" && three[1].ends_with("major") && three[2] == "{")
+            || (three[0] == "match" && three[1].ends_with("major") && three[2] == "{" && !line.contains("=>"))
     })
 }
 

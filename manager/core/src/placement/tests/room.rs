@@ -61,13 +61,10 @@ fn a_full_node_takes_repairs_and_restores_but_no_move_or_fork() {
     let app = all.put(sized("app", 2, 8, 4), &[1, 2]);
     all.put(sized("other", 1, 8, 4), &[3]);
     let cluster = &all.record.clusters[&app].clone();
-    let (old, beside) = (cluster.member_on(id(2)).unwrap(), &BTreeSet::new());
+    let (old, beside, processor) = (cluster.member_on(id(2)).unwrap(), &BTreeSet::new(), &Default::default());
     let fits = |all: &Nodes, request| place(&all.record, &all.facts(), &cluster.spec, request).refused.is_none();
     let fork = |is_repair| PlacementRequest::Fork { of: app, first: id(1), major: 15, beside, is_repair };
-    assert!(
-        fits(&all, PlacementRequest::Restore { of: app, major: 15, processor: &Default::default() })
-            && fits(&all, fork(true))
-    );
+    assert!(fits(&all, PlacementRequest::Restore { of: app, major: 15, processor }) && fits(&all, fork(true)));
     assert!(!fits(&all, fork(false)) && !fits(&all, PlacementRequest::More { cluster, count: 1 }));
     assert!(
         fits(&all, PlacementRequest::Existing { cluster, member: old.id }),

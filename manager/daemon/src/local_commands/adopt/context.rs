@@ -3,7 +3,8 @@
 use super::directory::Place;
 use super::patroni::Patroni;
 use crate::host::command::run_shell;
-use crate::host::config::{NodeConfig, user_named};
+use crate::host::command::user_named;
+use crate::host::config::NodeConfig;
 use crate::host::files::{self, DirectoryLock, Layout};
 use pgstead_api::client::Client;
 use pgstead_api::imports::AdoptionBody;

@@ -46,12 +46,16 @@ async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> a
     )
     .await?;
     bed.as_superuser_in(1, ("app", "bare"), NEEDS_PATH).await?;
+    bed.as_superuser(1, "create database sound template template0 locale_provider icu icu_locale 'de'").await?;
+    bed.as_superuser_in(1, ("app", "sound"), INDIRECT).await?;
     let has_new_files = "select string_agg(relname, ' ' order by relname) from pg_class where relname like 'by%' and relfilenode <> oid";
 
     bed.run_command("cluster restore app copy").await?;
     ensure!(bed.sql("copy", first).await? == "228", "the index was not rebuilt");
     let rebuilt = bed.as_superuser_in(1, ("copy", "other"), has_new_files).await?;
     ensure!(rebuilt == "by_function by_json", "{rebuilt}");
+    let needless = bed.as_superuser_in(1, ("copy", "sound"), has_new_files).await?;
+    ensure!(needless.is_empty(), "{needless}");
     let outdated = "select collname from pg_collation where collversion = '1' union select datname from pg_database where datcollversion = '1'";
     ensure!(bed.sql("copy", outdated).await?.is_empty(), "Postgres would go on warning");
     let languages = "select count(*) from pg_language where lanname = 'plpgsql'";
