@@ -38,7 +38,9 @@ impl Membership {
 pub struct Peer {
     /// Entries of the log that it lacks; all of them while it has not answered yet.
     pub lag_entries: u64,
-    /// Since it last answered this leader.
+    /// The number of entries that it has stored.
+    pub stored_entries: u64,
+    /// Since it last answered this leader. It answers heartbeats also while its disk hangs.
     pub heard_ago: Option<Duration>,
 }
 
@@ -221,5 +223,6 @@ fn peer<R: AsyncRuntime>(metrics: &RaftMetrics<TypeConfig<R>>, node: NodeId) -> 
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&node)).copied().flatten();
     let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&node)).copied().flatten();
     let end = metrics.last_log_index.map_or(0, |index| index + 1);
-    Peer { lag_entries: end.saturating_sub(matched.next_index()), heard_ago: heard.map(|at| at.elapsed()) }
+    let stored_entries = matched.next_index();
+    Peer { lag_entries: end.saturating_sub(stored_entries), stored_entries, heard_ago: heard.map(|at| at.elapsed()) }
 }

@@ -1,5 +1,6 @@
 //! The facts that a cluster's gateways publish to its followers. Two deployments share no record, so a promotion rests on these facts.
 
+use crate::Processor;
 use crate::ids::ClusterId;
 use crate::position::{Position, Timeline};
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,22 @@ pub struct Published {
     /// The highest timeline that it has assigned.
     pub last_timeline: Timeline,
     pub seal: Option<PublishedSeal>,
+    #[serde(default, skip_serializing_if = "Processor::is_default")]
+    pub processor: Processor,
+}
+
+impl Published {
+    /// Refuses a follower whose hosts have another processor.
+    pub fn check_processor(&self, of_follower: &Processor) -> Result<(), String> {
+        match self.processor == *of_follower {
+            true => Ok(()),
+            false => Err(format!(
+                "{} runs on the processor {}, and its follower would have {of_follower}, so some indexes would miss rows; cordon the \
+                 hosts of that kind, or use a logical import",
+                self.name, self.processor
+            )),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

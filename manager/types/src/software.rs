@@ -123,6 +123,9 @@ impl SoftwareUsed {
         let named = PRELOADING.iter().filter_map(|name| spec.setting(name)).flat_map(library_names);
         let asked = spec.databases.values().flat_map(|database| &database.extensions);
         let locales = spec.databases.values().filter_map(|database| database.locale.as_deref());
+        // Postgres does not start with a locale in these that its host lacks.
+        let set = ["lc_monetary", "lc_numeric", "lc_time"].into_iter().filter_map(|name| spec.setting(name));
+        let locales = locales.chain(set.filter(|locale| !locale.is_empty()));
         Self {
             epoch: Epoch::default(),
             // Require each extension with an empty version string, which matches any version that a host has installed.

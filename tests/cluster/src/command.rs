@@ -160,11 +160,16 @@ pub fn spawn_piped(program: &Path, args: &[&str]) -> anyhow::Result<Child> {
 pub fn postgres_bin() -> anyhow::Result<PathBuf> {
     if let Ok(major) = std::env::var("PGSTEAD_TEST_MAJOR") {
         let packaged = PathBuf::from(format!("/usr/lib/postgresql/{major}/bin"));
-        return if packaged.join("postgres").exists() {
-            Ok(packaged)
-        } else {
-            crate::fixtures::Pinned::of(&major)?.bin()
-        };
+        let pinned = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/postgres"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let pinned = pinned.filter(|entry| entry.file_name().to_string_lossy().starts_with(&format!("{major}.")));
+        let mut bins = [packaged].into_iter().chain(pinned.map(|entry| entry.path().join("bin")).max());
+        let bin = bins.find(|bin| bin.join("postgres").exists());
+        return Ok(bin
+            .with_context(|| format!("Postgres {major} is missing; run scripts/setup.sh wide-tier"))?
+            .canonicalize()?);
     }
     let entries = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let bins = entries.map(|entry| entry.path().join("bin")).filter(|bin| bin.join("postgres").exists());

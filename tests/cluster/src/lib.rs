@@ -33,5 +33,5 @@ pub use place::{Place, PlaceError};
 pub use processes::{Process, all_processes, below_folder, signal_all_below, wait_until_gone};
 pub use reference_postgres::Reference;
 pub use registry::{Registry, test_image};
-pub use testbed::{Node, Setup, Testbed};
+pub use testbed::{Node, Setup, Testbed, ordinary};
 pub use wan::{Line, ROUTER, Spawned, Wan};

@@ -54,7 +54,9 @@ async fn put(
         ));
     }
     let is_gateway = |backend: &&SocketAddr| {
-        backend.port() == replay.port && directory.nodes.values().any(|node| node.host.parse() == Ok(backend.ip()))
+        let (mut nodes, ip) = (directory.nodes.values(), backend.ip());
+        backend.port() == replay.port
+            && nodes.any(|node| node.host.parse() == Ok(ip) || node.client_address == Some(ip))
     };
     if let Some(backend) = replay.backends.values().flatten().find(is_gateway) {
         let why =

@@ -16,7 +16,8 @@ pub struct JoinRequestSchema {
     zone: String,
     postgres_majors: Vec<u16>,
     /// The host's processor, such as `aarch64`. The default is `x86_64`.
-    processor: Option<String>,
+    #[serde(default)]
+    processor: String,
     pools: Vec<String>,
     /// A PKCS #10 request; the key stays on the host.
     csr_pem: String,

@@ -43,6 +43,9 @@ pub struct ConnectionView {
     /// To the members themselves; the driver finds the leader by `target_session_attrs=read-write`.
     /// Its URL and hosts are empty for the method `cert`, which works only through a gateway.
     pub direct: Endpoints,
+    /// The same gateways by their nodes' `host`. It is absent unless some node has a `client_address`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private_hosts: Vec<String>,
     /// For consumers of logical slots; absent unless the spec enables `logical_replication`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<ConsumerView>,
@@ -165,7 +168,8 @@ impl ConnectionView {
         // Sorting must not push a full member out.
         let members = members.into_iter().take(HOSTS_MAX).collect();
         let (members, gateways) = (entry.sort(record, members), entry.sort(record, gateways));
-        let gateways = for_clients(record, cluster, gateways);
+        let (private, gateways) = (gateways.clone(), for_clients(record, cluster, gateways));
+        let has_private = private != gateways && cluster.spec.gateway.own_ports;
         let end = |hosts: &[String], port, more: &str| {
             // A host that the shared certificate does not name yet would fail verify-full.
             let named = |host: &&String| {
@@ -185,6 +189,7 @@ impl ConnectionView {
             user: login.user.to_string(),
             password: login.password.to_string(),
             method: login.method,
+            private_hosts: private.into_iter().filter(|_| has_private).take(HOSTS_MAX).collect(),
             consumer: consumer(cluster, login.database, &read_write, CA_FILE),
             named: by_name(record, cluster, login, entry),
             read_write,

@@ -79,8 +79,11 @@ fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> V
         (true, false) => (&connection.direct, Some("read-write")),
         (true, true) => (&connection.direct, Some("prefer-standby")),
     };
+    // The operator has reached the API, so the private network is open, whereas a firewall may keep the public one for applications.
+    let hosts =
+        if is_direct || connection.private_hosts.is_empty() { &endpoints.hosts } else { &connection.private_hosts };
     let mut all: Vec<(&'static str, OsString)> = vec![
-        ("PGHOST", endpoints.hosts.join(",").into()),
+        ("PGHOST", hosts.join(",").into()),
         ("PGPORT", endpoints.port.to_string().into()),
         ("PGUSER", connection.user.clone().into()),
         ("PGDATABASE", connection.database.clone().into()),
@@ -154,6 +157,7 @@ mod tests {
             direct: end(6000),
             method: None,
             consumer: None,
+            private_hosts: Vec::new(),
             ca_pem: "ca".into(),
             named: None,
         };

@@ -82,6 +82,9 @@ async fn a_person_is_found_by_an_address_with_an_apostrophe() {
     assert!(all.run("events --by sso:o'neil@example.com --output json").await.out.contains("o_neil"));
     let has_login = || all.fake.record().tokens.by_id.values().any(|token| token.login.is_some());
     assert!(has_login());
-    all.run("access revoke sso:o'neil@example.com").await.result.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let profile = directory.path().join("admin");
+    all.profile(TOKEN).save(&profile).unwrap();
+    access(&profile, "revoke sso:o'neil@example.com", None).await.result.unwrap();
     assert!(!has_login());
 }

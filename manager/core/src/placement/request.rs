@@ -47,11 +47,10 @@ impl<'a> PlacementRequest<'a> {
     }
     /// The processor that wrote the data of the new members. `None` for a new cluster.
     pub(super) fn processor(&self, record: &'a Record) -> Option<&'a Processor> {
-        let of_node = |node: &NodeId| Some(&record.nodes.get(node)?.processor);
         match self {
             Self::Restore { processor, .. } => Some(processor),
-            Self::Fork { first, .. } => of_node(first),
-            _ => self.cluster()?.members.values().find_map(|member| of_node(&member.node)),
+            Self::Fork { first, .. } => Some(&record.nodes.get(first)?.processor),
+            _ => record.processor_of(self.cluster()?.members.values()),
         }
     }
     pub(super) fn count(&self, spec: &ClusterSpec) -> usize {

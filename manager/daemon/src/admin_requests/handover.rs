@@ -10,6 +10,7 @@ use pgstead_api::followers::HandoverService;
 use pgstead_core::handover::{Obstacle, check_follow, decide_demotion};
 use pgstead_replication::remote::Remote;
 use pgstead_types::handover::{DataLoss, Published, SHOW_PUBLISHED};
+use pgstead_types::record::MemberRecord;
 use pgstead_types::record::{
     ClusterChange, ClusterRecord, Command, HandoverStep, MOVING, Refusal, ServerSource, Source,
 };
@@ -35,8 +36,9 @@ impl HandoverService for NodeBackend {
         owner_password: Secret,
     ) -> Result<(ClusterId, OperationId), Rejected> {
         self.ensure_format(MOVING, "a standby cluster").await?;
-        ask_source(&source.address).await.map_err(conflict)?;
+        let published = ask_source(&source.address).await.map_err(conflict)?;
         let mut new = self.checked_cluster(spec, |record, spec| record.check_project(None, spec)).await?;
+        self.check_may_follow(&new.members, &published)?;
         new.secrets.owner_password = owner_password;
         let (id, operation, source) = (new.id, new.operation, Source::Server(Box::new(source)));
         will_accept(operation, id);
@@ -73,6 +75,7 @@ impl HandoverService for NodeBackend {
         let (published, began) = (ask_source(&source.address).await.map_err(conflict)?, Tick::now());
         loop {
             let cluster = self.cluster(id)?;
+            self.check_may_follow(cluster.members.values(), &published)?;
             let has_stopped = cluster.leadership.head().is_some();
             let step = check_follow(&cluster, &published, loss).map(|()| match has_stopped {
                 true => HandoverStep::Follow { source: Box::new(source.clone()), loss },
@@ -89,6 +92,15 @@ impl HandoverService for NodeBackend {
 }
 
 impl NodeBackend {
+    fn check_may_follow<'m>(
+        &self,
+        members: impl IntoIterator<Item = &'m MemberRecord>,
+        source: &Published,
+    ) -> Result<(), Rejected> {
+        let record = self.consensus.record();
+        record.processor_of(members).map_or(Ok(()), |own| source.check_processor(own)).map_err(conflict)
+    }
+
     /// Promotes a demoted cluster itself.
     pub(super) async fn take_demotion_back(
         &self,

@@ -1,11 +1,13 @@
 //! Chooses the members from which followers stream.
 
 use pgstead_types::MemberId;
+use pgstead_types::handover::Published;
 use pgstead_types::network::directory::DirectoryCluster;
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::routes::{Endpoint, RouteFollowers};
 
 pub(super) fn of(
+    record: &Record,
     cluster: &ClusterRecord,
     listed: &DirectoryCluster,
     endpoint: impl Fn(MemberId) -> Option<Endpoint>,
@@ -13,10 +15,11 @@ pub(super) fn of(
     if cluster.followers.all.is_empty() {
         return RouteFollowers::default();
     }
+    let processor = record.processor_of(cluster.members.values()).cloned().unwrap_or_default();
     RouteFollowers {
         certificates_pem: cluster.followers.all.values().map(|follower| follower.certificate_pem.clone()).collect(),
         sources: calc_sources(cluster, listed).into_iter().filter_map(endpoint).collect(),
-        published: Some(cluster.published()),
+        published: Some(Published { processor, ..cluster.published() }),
     }
 }
 

@@ -105,7 +105,7 @@ pub(super) fn route(
             own_certificate: secrets.trust.certificate.clone().filter(|_| !names.is_empty()),
             names,
             denied: record.trust.lock_outs.denied_addresses(),
-            followers: super::follower_routes::of(cluster, &listed, endpoint),
+            followers: super::follower_routes::of(record, cluster, &listed, endpoint),
             takes_no_writes: super::follower_routes::why_no_writes(cluster, &listed),
         },
         sessions: sessions(cluster, &listed, directory, here),

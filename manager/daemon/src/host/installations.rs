@@ -3,6 +3,7 @@
 use super::command;
 use super::config::NodeConfig;
 use super::files::{Layout, read_json, write_json};
+use super::kept_postgres::has_copy_of;
 use anyhow::{Context, bail, ensure};
 use pgstead_types::{Processor, majors};
 use std::collections::BTreeMap;
@@ -26,7 +27,14 @@ impl Installations {
                     found.passed_over.extend(majors::check_not_too_new(major).err());
                     found.by_major.insert(major, bin.clone());
                 }
-                Err(why) if config.has_searched_postgres => found.passed_over.push(why),
+                Err(why) if config.has_searched_postgres => {
+                    // A package upgrade may be half done. systemd starts the daemon again, whereas a later repair would go unnoticed.
+                    ensure!(
+                        !has_copy_of(&Layout::new(&config.data_dir), bin),
+                        "members have used a Postgres that fails now: {why}"
+                    );
+                    found.passed_over.push(why);
+                }
                 Err(why) => bail!("postgres_bin does not point to a usable Postgres: {why}"),
             }
         }

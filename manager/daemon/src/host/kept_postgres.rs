@@ -66,6 +66,13 @@ pub fn programs_of(layout: &Layout, version: &str) -> Option<PathBuf> {
     Some(inside(&copy, &read_json::<Installation>(&copy.join(NOTE)).ok()??.bin))
 }
 
+/// Whether this host keeps a copy of the installation in `bin`, as it does for those that its members use.
+pub fn has_copy_of(layout: &Layout, bin: &Path) -> bool {
+    let copies = fs::read_dir(layout.kept_postgres()).into_iter().flatten().flatten();
+    let mut notes = copies.filter_map(|copy| read_json::<Installation>(&copy.path().join(NOTE)).ok()?);
+    notes.any(|copied| bin.canonicalize().is_ok_and(|bin| bin == copied.bin))
+}
+
 fn inside(copy: &Path, path: &Path) -> PathBuf {
     copy.join("root").join(path.strip_prefix("/").unwrap_or(path))
 }
@@ -212,5 +219,6 @@ mod tests {
         let copy = programs_of(&layout, &version).unwrap();
         let has = ["pg_rewind", "../share/pgsql/extension/hstore.control", "vi"].map(|file| copy.join(file).exists());
         assert_eq!(has, [true, true, false]);
+        assert_eq!([usr.join("bin"), bin].map(|bin| has_copy_of(&layout, &bin)), [true, false]);
     }
 }

@@ -77,9 +77,10 @@ impl OwnAddress {
         if record.has_format(OPERATOR) {
             now.labels = self.config.labels.iter().cloned().collect();
         }
-        match (record.has_format(SITES), held) {
-            (true, _) => now.client_address = self.config.client_address,
-            (false, held) => now.processor = held.map(|held| held.processor.clone()).unwrap_or_default(),
+        match held.filter(|_| !record.has_format(SITES)) {
+            Some(held) => now.processor = held.processor.clone(),
+            // A node without a copy of the record must not erase what the record has.
+            None => now.client_address = self.config.client_address,
         }
         let is_recorded = held == Some(&now);
         // A node that has just joined is not in its own copy of the record yet. It waits for the controller to replicate the entry.

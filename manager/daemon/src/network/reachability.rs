@@ -17,6 +17,8 @@ use tokio::sync::watch;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A node counts as silent if its last answer is older than this. It covers several heartbeats, a slow disk, and a Raft election.
 const SILENCE: Duration = Duration::from_secs(1);
+/// A voter that answers counts as silent too if it has stored none of its missing entries for this long. A slow disk takes less.
+const STALL: Duration = Duration::from_secs(5);
 /// A node that does not answer Raft's messages is logged as unreachable once it has counted as silent for this long. With less, a busy host
 /// would fill the daemon's log with changes between reachable and unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
@@ -104,7 +106,11 @@ impl Reachability {
         let (now, me) = (Tick::now(), consensus.node());
         silence.of_controller = None;
         let heard = consensus.peers();
-        let answers = |node: &NodeId| heard.get(node).and_then(|peer| peer.heard_ago).is_some_and(|ago| ago < SILENCE);
+        let membership = consensus.membership();
+        let lagging = heard.iter().filter(|(node, peer)| peer.lag_entries > 0 && membership.voters.contains(node));
+        let stalled = silence.look_at_progress(lagging.map(|(node, peer)| (*node, peer.stored_entries)), now);
+        let is_heard = |node: &NodeId| heard.get(node).and_then(|peer| peer.heard_ago).is_some_and(|ago| ago < SILENCE);
+        let answers = |node: &NodeId| is_heard(node) && !stalled.contains(node);
         let silent = silence.look(
             record
                 .nodes
@@ -115,7 +121,10 @@ impl Reachability {
             now,
         );
         let before = self.unreached();
-        let why = |node: &NodeId| peers.trouble(*node).unwrap_or_else(|| "it does not answer".to_string());
+        let why = |node: &NodeId| match is_heard(node) {
+            true => "it answers, but stores no change of the record".to_string(),
+            false => peers.trouble(*node).unwrap_or_else(|| "it does not answer".to_string()),
+        };
         let unreached: BTreeMap<NodeId, String> = silent.iter().map(|node| (*node, why(node))).collect();
         for (node, why) in unreached.iter().filter(|(node, _)| !before.contains_key(*node)) {
             tracing::warn!(node = %name(record, *node), %why, "a node cannot be reached");
@@ -125,7 +134,6 @@ impl Reachability {
         {
             tracing::info!(node = %name(record, *node), "a node can be reached again");
         }
-        let membership = consensus.membership();
         let lost = (!membership.has_quorum_without(&silent)).then(|| no_quorum(record, &membership.voters, &silent));
         self.note(Seen { unreached, leaderless: false, lost, controller_lost: None });
     }
@@ -191,12 +199,22 @@ impl Reachability {
 #[derive(Default)]
 struct Silence {
     of_nodes: BTreeMap<NodeId, Tick>,
+    /// For each voter that lacks entries: how many it has stored, and since when.
+    stored: BTreeMap<NodeId, (u64, Tick)>,
     of_controller: Option<Tick>,
     /// When this node last probed the voters because no controller was reachable.
     probed: Option<Tick>,
 }
 
 impl Silence {
+    /// Takes the voters that lack entries, each with the number that it has stored. Returns those that have stored none for `STALL`.
+    fn look_at_progress(&mut self, lagging: impl Iterator<Item = (NodeId, u64)>, now: Tick) -> BTreeSet<NodeId> {
+        let before = std::mem::take(&mut self.stored);
+        let since = |node, count| before.get(&node).filter(|(had, _)| *had == count).map_or(now, |(_, since)| *since);
+        self.stored = lagging.map(|(node, count)| (node, (count, since(node, count)))).collect();
+        self.stored.iter().filter(|(_, (_, since))| now.since(*since) >= STALL).map(|(node, _)| *node).collect()
+    }
+
     /// Updates the times of silence, and returns the nodes that have been silent for at least `UNREACHABLE_AFTER`.
     fn look<'a>(
         &mut self,

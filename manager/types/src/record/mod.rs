@@ -247,6 +247,13 @@ impl NodeRecord {
     }
 }
 
+impl Record {
+    /// The processor of the nodes of these members. All members of a cluster have the same.
+    pub fn processor_of<'m>(&self, members: impl IntoIterator<Item = &'m MemberRecord>) -> Option<&crate::Processor> {
+        members.into_iter().find_map(|member| Some(&self.nodes.get(&member.node)?.processor))
+    }
+}
+
 impl NodeService {
     pub fn is_open(&self) -> bool {
         *self == Self::Open

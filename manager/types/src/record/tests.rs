@@ -25,6 +25,7 @@ mod readers;
 mod recovered;
 mod runtimes;
 mod sessions;
+mod sites;
 mod sources;
 mod sso;
 mod table_recovery;

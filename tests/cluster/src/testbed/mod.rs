@@ -3,6 +3,7 @@
 
 mod node_processes;
 mod orders;
+pub mod ordinary;
 
 use crate::command::{self, Said};
 use crate::containers::{clear_containers, test_runtime, uids_of_node, vm_table};
@@ -337,7 +338,7 @@ impl Testbed {
     /// Creates a cluster and waits until it is healthy.
     pub async fn create_cluster(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterView> {
         let (client, mut spec) = (self.client()?, self.with_test_runtime(spec).await?);
-        crate::fixtures::site::make_ordinary(&mut spec);
+        ordinary::make_ordinary(&mut spec);
         let spec = &spec;
         // Retrying the cluster's creation is safe if the node was unreachable or had no controller, because it has then created nothing.
         let asked = async || match client.create_cluster(spec).await {

@@ -21,6 +21,8 @@ async fn clients_use_all_three_public_addresses_and_outlast_the_loss_of_the_firs
     let sorted = |hosts: &[String]| Vec::from_iter(std::collections::BTreeSet::from_iter(hosts.iter().cloned()));
     assert_eq!(sorted(&view.read_write.hosts), [1, 2, 3].map(public));
     assert_eq!(sorted(&view.direct.hosts), [1, 2, 3].map(|node| bed.node(node).host.clone()));
+    assert_eq!(sorted(&view.private_hosts), sorted(&view.direct.hosts));
+    bed.run_command("psql app -- -c SELECT").await?;
     bed.run_command("cluster connection app --save @/saved").await?;
     for node in 1..=3 {
         ensure!(TcpStream::connect((public(node), ports.postgres)).await.is_err(), "a member listens in public");

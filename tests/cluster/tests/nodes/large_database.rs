@@ -5,7 +5,8 @@
 use crate::support::{Bed, LATER, session};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::fixtures::Pinned;
-use pgstead_cluster_tests::fixtures::site::{self, ICU_DATABASE, Judged};
+use pgstead_cluster_tests::fixtures::site::{self, Judged};
+use pgstead_cluster_tests::ordinary::ICU_DATABASE;
 use pgstead_cluster_tests::{ForeignPostgres, Setup, Writers};
 use pgstead_types::Tick;
 

@@ -207,7 +207,7 @@ impl NodeBackend {
             Some(own) => {
                 let problem =
                     format!("{name} has a processor of the kind {own}, and the source's is \"{}\"", facts.architecture);
-                plan.refuse(problem, "use --logical; some indexes and types are stored differently on the two");
+                plan.refuse(problem, "cordon the hosts of that kind, or use --logical; some indexes and types are stored differently on the two");
             }
             None => plan.refuse(format!("{name} cannot test the source's collations"), "upgrade pgstead there"),
         }

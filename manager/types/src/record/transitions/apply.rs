@@ -54,6 +54,7 @@ impl Record {
                     return Ok(Applied { revision: self.revision });
                 }
                 self.check_node_name(node)?;
+                self.check_client_address(node)?;
                 // A node's own update must not undo an operator's cordon or drain.
                 let (service, former) = (known.service, known.name.clone());
                 self.nodes.insert(node.id, NodeRecord { service, ..node.clone() });

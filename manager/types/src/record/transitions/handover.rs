@@ -26,6 +26,7 @@ impl ClusterRecord {
         }
     }
 
+    /// The caller adds the processor, which the record of the nodes has.
     pub fn published(&self) -> Published {
         let position = self.demoted_to().and(self.sealed_at());
         Published {
@@ -36,6 +37,7 @@ impl ClusterRecord {
             writes_on: self.config().filter(|_| self.is_confirmed()).map(|config| config.timeline),
             last_timeline: self.last_timeline,
             seal: position.map(|position| PublishedSeal { position, successor: self.followers.successor }),
+            processor: Default::default(),
         }
     }
 

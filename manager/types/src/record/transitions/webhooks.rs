@@ -38,6 +38,7 @@ impl Record {
     pub fn own_hosts(&self) -> OwnHosts {
         let network = &self.network;
         let shared = network.addresses.values().map(|shared| shared.address);
+        let shared = shared.chain(self.nodes.values().filter_map(|node| node.client_address));
         let addresses = self.host_names().filter_map(|host| host.parse().ok()).chain(shared).collect();
         let daemons = self.nodes.values().map(|node| node.port).chain(network.edges.values().map(|edge| edge.port));
         let single: BTreeSet<u16> = daemons

@@ -103,6 +103,30 @@ async fn a_controller_whose_data_dir_hangs_is_named_and_goes_on_recording() -> a
     bed.wait_for("no node is named", SOON, async || are_named(&[]).await).await
 }
 
+/// Such a voter still answers Raft's heartbeats.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_whose_data_dir_hangs_does_not_count_towards_the_quorum() -> anyhow::Result<()> {
+    if !may_trace()? {
+        return Ok(());
+    }
+    let mut bed = Bed::start(3).await?;
+    let name = bed.client()?.status().await?.controller.context("no controller")?.name;
+    let controller = bed.nodes().iter().find(|node| node.name == name).context("no node")?.number;
+    let (client, others) = (bed.client_of(controller)?, bed.others(controller));
+    let store = bed.node(others[0]).data_dir().join("record/record.redb");
+    let _hang = disturb(&bed, others[0], &store, "fsync,fdatasync", HANG).await?;
+    client.create_token(None).await?;
+    bed.kill_node(others[1])?;
+    let is_lost = async || {
+        let status = client.status().await.map_err(|error| error.to_string())?;
+        status.no_quorum.ok_or("it claims a quorum".to_string())
+    };
+    bed.wait_for("the controller misses its quorum", SOON, is_lost).await?;
+    let log = std::fs::read_to_string(bed.node(controller).log())?;
+    ensure!(log.contains("it answers, but stores no change"), "{log}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_stays_while_the_writes_of_both_wal_receivers_hang() -> anyhow::Result<()> {
     if !may_trace()? {

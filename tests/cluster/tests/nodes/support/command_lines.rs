@@ -10,7 +10,7 @@ impl Bed {
         let bed = Self::start_with(Setup { nodes, config: config.to_string(), ..Setup::default() }).await?;
         std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
         bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
-        let site = pgstead_cluster_tests::fixtures::site::ordinary_options();
+        let site = pgstead_cluster_tests::ordinary::ordinary_options();
         bed.run_command(&format!("cluster create app --members {nodes} --repository near {site} {options}")).await?;
         bed.add_ordinary_objects("app").await?;
         bed.sql("app", "create table if not exists t (id int primary key)").await?;

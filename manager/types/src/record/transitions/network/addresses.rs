@@ -7,10 +7,30 @@ use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::time::WallTime;
 
 impl Record {
+    /// With a copied `node.toml`, connection strings would name one server several times, and clients could not outlast its loss.
+    pub(crate) fn check_client_address(&self, node: &crate::record::NodeRecord) -> Result<(), Refusal> {
+        let Some(address) = node.client_address else { return Ok(()) };
+        let mut others = self.nodes.values().filter(|other| other.id != node.id);
+        let is_taken = others.any(|other| other.client_address == Some(address) || other.host.parse() == Ok(address))
+            || self.network.addresses.values().any(|shared| shared.address == address);
+        match is_taken {
+            true => Err(conflict(format!(
+                "client_address {address} belongs to another node, or is shared; correct node.toml"
+            ))),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn put_address(&mut self, at: WallTime, name: &str, address: &SharedAddress) -> Result<(), Refusal> {
         let mut others = self.network.addresses.iter().filter(|(other, _)| *other != name);
         if let Some((other, _)) = others.find(|(_, held)| held.address == address.address) {
             return Err(conflict(format!("{} is the shared address {other}; choose another", address.address)));
+        }
+        if let Some(node) = self.nodes.values().find(|node| node.client_address == Some(address.address)) {
+            return Err(conflict(format!(
+                "{} is the client_address of node {}; choose another",
+                address.address, node.name
+            )));
         }
         let hosts = self.nodes.values().map(|node| (&node.name, &node.host));
         let mut hosts = hosts.chain(self.network.edges.values().map(|edge| (&edge.name, &edge.host)));

@@ -1,7 +1,7 @@
 //! An import compares how the source and each node sort. It must accept the ordinary locales, and refuse a locale that only has their name.
 
 use super::steps::{bed, import, refused};
-use pgstead_cluster_tests::fixtures::site::LOCALE;
+use pgstead_cluster_tests::ordinary::LOCALE;
 use pgstead_cluster_tests::{ForeignPostgres, postgres_bin, run};
 
 /// The source's locale `name` is made from the definition `like`, so it sorts otherwise than this host's locale of that name.

@@ -1,0 +1,48 @@
+//! Makes the clusters of a testbed those of an ordinary site: a real locale, a time zone with summer time, and a second database.
+
+use super::Testbed;
+use pgstead_types::spec::ClusterSpec;
+
+/// `scripts/setup.sh` compiles it if the machine lacks it.
+pub const LOCALE: &str = "en_US.UTF-8";
+/// The database with an ICU locale.
+pub const ICU_DATABASE: &str = "wörter";
+pub(crate) const WITH_ICU: &str = "TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de-DE'";
+
+/// The settings of an ordinary site's clusters.
+const ORDINARY: [(&str, &str); 2] = [("timezone", "Europe/Berlin"), ("shared_preload_libraries", "pg_stat_statements")];
+
+/// Whether the tests' clusters are those of an ordinary site. `scripts/test.sh` sets the variable for the quick tier.
+fn is_ordinary() -> bool {
+    std::env::var_os("PGSTEAD_TEST_SITE").is_some_and(|site| site == "ordinary")
+}
+
+/// Gives a spec an ordinary site's locale and settings, unless it has its own.
+pub fn make_ordinary(spec: &mut ClusterSpec) {
+    if is_ordinary() && spec.image.is_none() {
+        spec.locale = spec.locale.take().or(spec.encoding.is_none().then(|| LOCALE.to_string()));
+        for (name, value) in ORDINARY {
+            spec.settings.entry(name.to_string()).or_insert(value.to_string());
+        }
+    }
+}
+
+/// The same as options of `cluster create`.
+pub fn ordinary_options() -> String {
+    let settings = ORDINARY.map(|(name, value)| format!("--set {name}={value}")).join(" ");
+    if is_ordinary() { format!("--locale {LOCALE} {settings}") } else { String::new() }
+}
+
+impl Testbed {
+    /// Gives a new cluster of an ordinary site a second role, and a database with an ICU locale that has an index on text.
+    pub async fn add_ordinary_objects(&self, cluster: &str) -> anyhow::Result<()> {
+        if !is_ordinary() || self.client()?.cluster(cluster).await?.spec.locale.as_deref() != Some(LOCALE) {
+            return Ok(());
+        }
+        let session = self.superuser(cluster, "postgres").await?;
+        session.batch_execute("CREATE ROLE büro").await?;
+        session.batch_execute(&format!("CREATE DATABASE {ICU_DATABASE} OWNER büro {WITH_ICU}")).await?;
+        let words = "CREATE EXTENSION pg_stat_statements; CREATE TABLE words (word text PRIMARY KEY); INSERT INTO words VALUES ('ä'), ('Z')";
+        Ok(self.superuser(cluster, ICU_DATABASE).await?.batch_execute(words).await?)
+    }
+}
