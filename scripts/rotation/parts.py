@@ -44,7 +44,9 @@ def make(target: str, minutes: float) -> Part:
     return Part(target, minutes * 60, command=f"make {target}", is_in_ci=False)
 
 
-DEPLOYMENTS = "'binary_id(pgstead-cluster-tests::nodes) - test(data_of_releases::) - test(drills::)'"
+TEST_DEPLOYMENTS = (
+    "scripts/test.sh quick 'binary_id(pgstead-cluster-tests::nodes) - test(data_of_releases::) - test(drills::)'"
+)
 ALWAYS = [make("verify", 30), make("test", 15)]
 ROTATING = [
     # The debug build takes the release's place, so this tests everything about the package but its size.
@@ -59,7 +61,7 @@ ROTATING = [
         Part(
             f"postgres-{major}",
             420,
-            command=f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} scripts/test.sh quick {DEPLOYMENTS}",
+            command=f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} {TEST_DEPLOYMENTS}",
             about="majors",
         )
         for major in (15, 16, 17)

@@ -364,8 +364,12 @@ impl Testbed {
             bail!("{what}: {why}");
         }
         let view = self.wait_healthy(&spec.name, deadline).await?;
-        self.add_ordinary_objects(&spec.name).await?;
+        self.add_ordinary_objects(&view.spec).await?;
         Ok(view)
+    }
+
+    pub async fn add_ordinary_objects(&self, spec: &ClusterSpec) -> anyhow::Result<()> {
+        ordinary::add_objects(spec, async |database| self.superuser(&spec.name, database).await).await
     }
 
     /// Waits until the cluster is healthy, every expected standby is in the sync set, and no member has a step in progress.

@@ -1,7 +1,7 @@
 //! Makes the clusters of a testbed those of an ordinary site: a real locale, a time zone with summer time, and a second database.
 
-use super::Testbed;
 use pgstead_types::spec::ClusterSpec;
+use tokio_postgres::Client;
 
 /// `scripts/setup.sh` compiles it if the machine lacks it.
 pub const LOCALE: &str = "en_US.UTF-8";
@@ -33,16 +33,18 @@ pub fn ordinary_options() -> String {
     if is_ordinary() { format!("--locale {LOCALE} {settings}") } else { String::new() }
 }
 
-impl Testbed {
-    /// Gives a new cluster of an ordinary site a second role, and a database with an ICU locale that has an index on text.
-    pub async fn add_ordinary_objects(&self, cluster: &str) -> anyhow::Result<()> {
-        if !is_ordinary() || self.client()?.cluster(cluster).await?.spec.locale.as_deref() != Some(LOCALE) {
-            return Ok(());
-        }
-        let session = self.superuser(cluster, "postgres").await?;
-        session.batch_execute("CREATE ROLE büro").await?;
-        session.batch_execute(&format!("CREATE DATABASE {ICU_DATABASE} OWNER büro {WITH_ICU}")).await?;
-        let words = "CREATE EXTENSION pg_stat_statements; CREATE TABLE words (word text PRIMARY KEY); INSERT INTO words VALUES ('ä'), ('Z')";
-        Ok(self.superuser(cluster, ICU_DATABASE).await?.batch_execute(words).await?)
+/// Gives a new cluster of an ordinary site a second role, and a database with an ICU locale that has an index on text.
+/// `superuser` connects to a database of that cluster.
+pub(super) async fn add_objects(
+    spec: &ClusterSpec,
+    superuser: impl AsyncFn(&'static str) -> anyhow::Result<Client>,
+) -> anyhow::Result<()> {
+    if !is_ordinary() || spec.locale.as_deref() != Some(LOCALE) {
+        return Ok(());
     }
+    let session = superuser("postgres").await?;
+    session.batch_execute("CREATE ROLE büro").await?;
+    session.batch_execute(&format!("CREATE DATABASE {ICU_DATABASE} OWNER büro {WITH_ICU}")).await?;
+    let words = "CREATE TABLE words (word text PRIMARY KEY); INSERT INTO words VALUES ('ä'), ('Z')";
+    Ok(superuser(ICU_DATABASE).await?.batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {words}")).await?)
 }

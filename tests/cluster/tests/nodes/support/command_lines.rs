@@ -12,7 +12,7 @@ impl Bed {
         bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
         let site = pgstead_cluster_tests::ordinary::ordinary_options();
         bed.run_command(&format!("cluster create app --members {nodes} --repository near {site} {options}")).await?;
-        bed.add_ordinary_objects("app").await?;
+        bed.add_ordinary_objects(&bed.client()?.cluster("app").await?.spec).await?;
         bed.sql("app", "create table if not exists t (id int primary key)").await?;
         bed.wait_protected("app").await?;
         Ok(bed)
