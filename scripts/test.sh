@@ -24,8 +24,9 @@ filter=${2-}
 [[ ! $filter =~ ^[[:alnum:]_:]+$ ]] || filter="test($filter)"
 if [ "$tier" = quick ]; then
     # The real deployments are an ordinary site, on the newest Postgres that this machine has and that pgstead knows.
+    # The pinned builds before 17 have no ICU.
     known=$(sed -n 's/^pub const NEWEST: u16 = \(.*\);$/\1/p' manager/types/src/majors.rs)
-    newest=$(printf '%s\n' /usr/lib/postgresql/*/bin/postgres target/postgres/*/bin/postgres |
+    newest=$(printf '%s\n' /usr/lib/postgresql/*/bin/postgres target/postgres/1[7-9]*/bin/postgres |
         sed -n 's|.*/\([0-9][0-9]\)[.0-9]*/bin/postgres$|\1|p' | sort -n | while read -r major; do ((major > known)) || echo "$major"; done | tail -n 1)
     export PGSTEAD_TEST_SITE=${PGSTEAD_TEST_SITE:-ordinary} PGSTEAD_TEST_MAJOR=${PGSTEAD_TEST_MAJOR:-$newest}
     echo "test: the testbeds run Postgres $PGSTEAD_TEST_MAJOR" >&2

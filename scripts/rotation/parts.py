@@ -44,9 +44,14 @@ def make(target: str, minutes: float) -> Part:
     return Part(target, minutes * 60, command=f"make {target}", is_in_ci=False)
 
 
-TEST_DEPLOYMENTS = (
-    "scripts/test.sh quick 'binary_id(pgstead-cluster-tests::nodes) - test(data_of_releases::) - test(drills::)'"
-)
+def deployments_on(major: int, site: str = "ordinary", without: str = "") -> Part:
+    """The quick tier's testbeds on one version of Postgres. Drills and the data of releases take the machine's."""
+    left_out = "".join(f" - test({name})" for name in ["data_of_releases::", "drills::", without] if name)
+    tests = f"scripts/test.sh quick 'binary_id(pgstead-cluster-tests::nodes){left_out}'"
+    command = f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} PGSTEAD_TEST_SITE={site} {tests}"
+    return Part(f"postgres-{major}", 240, command=command, about="majors")
+
+
 ALWAYS = [make("verify", 30), make("test", 15)]
 ROTATING = [
     # The debug build takes the release's place, so this tests everything about the package but its size.
@@ -57,15 +62,10 @@ ROTATING = [
         about="packaging package",
     ),
     # `make test` takes the newest Postgres.
-    *(
-        Part(
-            f"postgres-{major}",
-            420,
-            command=f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} {TEST_DEPLOYMENTS}",
-            about="majors",
-        )
-        for major in (15, 16, 17)
-    ),
+    deployments_on(15),
+    # The pinned build of 16 has no ICU.
+    deployments_on(16, site="plain", without="import::collations::"),
+    deployments_on(17),
     Part(
         "table-recovery-17",
         300,
