@@ -97,7 +97,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
 
     /// Makes exactly these nodes the voters. That takes one entry if every old majority overlaps every new one, and joint consensus
-    /// otherwise. Each node must be known and close to the end of the log; voters that are left out stay as learners.
+    /// otherwise. Each node must be in the Raft group, and lack few entries of the Raft log. A former voter stays as a learner.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>, limit: Duration) -> Result<(), MembershipError> {
         let now = self.membership();
         if let Some(unknown) = voters.iter().find(|node| !now.addresses.contains_key(node)) {

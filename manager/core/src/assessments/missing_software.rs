@@ -58,7 +58,7 @@ pub(crate) fn named(cluster: &ClusterRecord, observed: &Observed, member: Member
     software::named(&lacks(cluster, observed, member))
 }
 
-/// Names the Postgres installations that new clusters do not get, so that nobody wonders about an older default.
+/// Names the Postgres installations that new clusters do not get. The finding tells the operator why an older version is the default.
 pub fn installations_passed_over(record: &Record, observed: &Observed) -> Vec<Finding> {
     let finding = |node: &NodeRecord| {
         let reasons = &of_node(observed, node.id).filter(|seen| !seen.passed_over.is_empty())?.passed_over;

@@ -18,7 +18,8 @@ pub struct Installations {
 }
 
 impl Installations {
-    /// A directory that `postgres_bin` names must work. One that the search has found may be a beta, or belong to somebody else.
+    /// Fails if an installation that `postgres_bin` lists is a beta or does not run. Without that key, the daemon passes over such an
+    /// installation, unless members have used it.
     pub fn find(config: &NodeConfig) -> anyhow::Result<Self> {
         let mut found = Self::default();
         for bin in &config.postgres_bin {
