@@ -142,10 +142,11 @@ try-reboot: ## Reboot the leader's host under a writer, with systemd in namespac
 	@scripts/try-reboot.sh
 
 # These five use a build of the profile dist, or the binary that PGSTEAD_BIN names.
+ARCH :=
 .PHONY: package
-package: ## Build the Debian package, the RPM and an archive with the binary into target/package, and their symbols
+package: ## Build the Debian package, the RPM and an archive with the binary into target/package, and their symbols (ARCH=arm64 for Arm)
 	@scripts/setup.sh package
-	@scripts/package.sh
+	@scripts/package.sh "$(ARCH)"
 
 .PHONY: try-package
 try-package: ## Install, drill, upgrade and remove the package on three clean Debian 12 containers with systemd, as root
@@ -179,7 +180,7 @@ VM_RELEASE_SCRIPTS := three-nodes-on-lvm.sh mesh.sh power-cuts.sh
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@$(BUILD_DEBUG) --quiet --bin vm --bin vm-guest
-	@$(if $(strip $(foreach name,$(or $(BODIES),all),$(findstring $(name),all $(VM_RELEASE_SCRIPTS)))),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
+	@$(if $(strip $(foreach name,$(or $(BODIES),all),$(findstring $(name),all $(VM_RELEASE_SCRIPTS)))),$(if $(PGSTEAD_BIN),true,cargo build $(LOCKED) --release -p pgstead --bin pgstead))
 	@target/debug/vm $(BODIES)
 
 .PHONY: verify

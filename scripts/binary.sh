@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
 # Prints the absolute path of the pgstead binary to use: PGSTEAD_BIN, or else this checkout, built as for a package.
+#
+# Usage: scripts/binary.sh [ARCH]     (arm64 builds for that processor on an amd64 machine)
 set -euo pipefail
 
 if [ -n "${PGSTEAD_BIN-}" ]; then
@@ -12,5 +14,11 @@ fi
 
 cd "$(dirname "$0")/.."
 scripts/setup.sh build >&2
-PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --profile dist ${CI:+--locked} -p pgstead >&2
-realpath -- "${CARGO_TARGET_DIR:-target}/dist/pgstead"
+target=
+if [ "${1-}" = arm64 ] && [ "$(uname -m)" != aarch64 ]; then
+    scripts/setup.sh arm64 >&2
+    target=aarch64-unknown-linux-gnu
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=${CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER:-aarch64-linux-gnu-gcc}
+fi
+PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --profile dist ${CI:+--locked} ${target:+--target "$target"} -p pgstead >&2
+realpath -- "${CARGO_TARGET_DIR:-target}/$target/dist/pgstead"

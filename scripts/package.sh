@@ -2,15 +2,45 @@
 # Builds a Debian package, an RPM and an archive into target/package, and prints their paths in this order. It needs no root.
 # A Debian package and an archive with the symbols of the binary follow.
 # The binary is PGSTEAD_BIN or a build of the profile dist. COMPRESSION_LEVEL=1 saves time in a trial.
+#
+# Usage: scripts/package.sh [ARCH]     (amd64 or arm64; this machine's by default)
 set -euo pipefail
-binary=$("$(dirname "$0")/binary.sh")
+fail() { echo "package: $*" >&2 && exit 1; }
+own_architecture=$(dpkg --print-architecture)
+architecture=${1:-$own_architecture}
+case $architecture in
+amd64 | x86_64 | x86-64) architecture=amd64 machine=x86_64 in_header=X86-64 ;;
+arm64 | aarch64) architecture=arm64 machine=aarch64 in_header=AArch64 ;;
+*) fail "pgstead is not built for the processor $architecture; expected amd64 or arm64" ;;
+esac
+# The prefix of the binutils for that processor, and what runs its programs.
+tools=
+emulator=()
+case $own_architecture:$architecture in
+"$architecture:$architecture") ;;
+amd64:arm64)
+    tools=aarch64-linux-gnu-
+    emulator=(qemu-aarch64 -L /usr/aarch64-linux-gnu)
+    "$(dirname "$0")/setup.sh" arm64-tools >&2
+    ;;
+*) fail "a machine with $own_architecture cannot build for $architecture; run make package on one with $architecture" ;;
+esac
+binary=$("$(dirname "$0")/binary.sh" "$architecture")
 cd "$(dirname "$0")/.."
 umask 022
-scripts/check-glibc.sh "$binary"
+built_for=$(LC_ALL=C readelf --file-header "$binary" | sed -n 's/^ *Machine:.* //p')
+[ "$built_for" = "$in_header" ] || fail "$binary is built for $built_for, expected $architecture; name its processor with ARCH"
+pgstead() { "${emulator[@]}" "$binary" "$@"; }
+# A build takes the newest functions of the machine's glibc. The packages require what their binary needs.
+glibc=$(getconf GNU_LIBC_VERSION)
+if dpkg --compare-versions "${glibc#* }" le 2.36; then
+    scripts/check-glibc.sh "$binary"
+elif ! scripts/check-glibc.sh "$binary" 2>/dev/null; then
+    echo "package: this machine has $glibc, so its packages may not install on older systems; those of a build on Debian 12 do" >&2
+fi
 level=${COMPRESSION_LEVEL:-6}
 
-version=$("$binary" --version | cut -d ' ' -f 2 | tr - '~')
-architecture=$(dpkg --print-architecture)
+version=$(pgstead --version | cut -d ' ' -f 2 | tr - '~')
 package=target/package/pgstead_${version}_$architecture.deb
 # The same binary and commit give the same package.
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
@@ -31,8 +61,7 @@ check_size() {
     bytes=$(stat --format=%s "$2")
     echo "package: $1 has $bytes bytes" >&2
     if [ -z "${PGSTEAD_BIN-}" ] && [ "$architecture" = amd64 ] && [ "$bytes" -gt "$3" ]; then
-        echo "package: $1 is too large, expected at most $3 bytes; CONTRIBUTING.md says how to find and remove generated code" >&2
-        exit 1
+        fail "$1 is too large, expected at most $3 bytes; CONTRIBUTING.md says how to find and remove generated code"
     fi
 }
 
@@ -43,13 +72,13 @@ doc=usr/share/doc/pgstead
 mkdir -p "$root"/{DEBIAN,etc/pgstead,usr/bin,usr/share/man/man1} target/package
 put() { install -D -m 644 /dev/stdin "$root/$1"; }
 
-strip --remove-section=.comment -o "$root/usr/bin/pgstead" "$binary"
+"${tools}strip" --remove-section=.comment -o "$root/usr/bin/pgstead" "$binary"
 check_size "the stripped binary" "$root/usr/bin/pgstead" "$binary_bytes_max"
 sed 's|/usr/local/bin/|/usr/bin/|' packaging/systemd/pgstead.service | put lib/systemd/system/pgstead.service
-"$binary" completions bash | put usr/share/bash-completion/completions/pgstead
-"$binary" completions zsh | put usr/share/zsh/vendor-completions/_pgstead
-"$binary" completions fish | put usr/share/fish/vendor_completions.d/pgstead.fish
-"$binary" manual "$root/usr/share/man/man1" >/dev/null
+pgstead completions bash | put usr/share/bash-completion/completions/pgstead
+pgstead completions zsh | put usr/share/zsh/vendor-completions/_pgstead
+pgstead completions fish | put usr/share/fish/vendor_completions.d/pgstead.fish
+pgstead manual "$root/usr/share/man/man1" >/dev/null
 gzip -9n "$root"/usr/share/man/man1/*.1
 
 {
@@ -71,7 +100,7 @@ echo /etc/pgstead/node.toml.example | put DEBIAN/conffiles
 
 # dpkg-shlibdeps expects the layout of a source package.
 touch "$stage/debian/control"
-libraries=$(cd "$stage" && dpkg-shlibdeps -O "$root/usr/bin/pgstead")
+libraries=$(cd "$stage" && DEB_HOST_ARCH=$architecture dpkg-shlibdeps -O "$root/usr/bin/pgstead")
 sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#shlibs:Depends=}/" \
     -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f 1)/" packaging/debian/control |
     maintainer=$maintainer awk '$0 == "Maintainer: @MAINTAINER@" { $0 = "Maintainer: " ENVIRON["maintainer"] } 1' | put DEBIAN/control
@@ -86,24 +115,24 @@ check_size "the package" "$stage/package.deb" "$package_bytes_max"
 for script in postinst prerm postrm; do
     printf 'deb-systemd-invoke() { systemctl "$@"; }\nas_debian() {\n%s\n}\n' "$(sed '1d; s/%/%%/g' "packaging/debian/$script")" >"$stage/$script"
 done
-rpm=pgstead-$version-1.$(uname -m).rpm
-rpmbuild --quiet -bb --define "pgstead_version $version" --define "pgstead_root $root" --define "pgstead_stage $stage" \
+rpm=pgstead-$version-1.$machine.rpm
+rpmbuild --quiet -bb --target "$machine" --define "pgstead_version $version" --define "pgstead_root $root" --define "pgstead_stage $stage" \
     --define "_topdir $stage/rpm" --define "_dbpath $stage/rpm/db" --define "_rpmdir $stage" --define "_rpmfilename $rpm" \
     --define "_binary_payload w$level.xzdio" --define "_buildhost localhost" --define "use_source_date_epoch_as_buildtime 1" \
     --define "clamp_mtime_to_source_date_epoch 1" packaging/rpm/pgstead.spec >&2
 
-plain=pgstead-$version-linux-$(uname -m)
+plain=pgstead-$version-linux-$machine
 install -D -t "$stage/$plain" "$root/usr/bin/pgstead"
 install -m 644 -t "$stage/$plain" packaging/systemd/pgstead.service packaging/debian/node.toml.example LICENSE-*
 tar -c -C "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$plain" | gzip -n "-$level" >"$stage/$plain.tar.gz"
 
 # Backtraces, gdb and perf find the symbols by the binary's build id.
 build_id=$(readelf --notes "$binary" | sed -n 's/.*Build ID: //p')
-[ -n "$build_id" ] || { echo "package: $binary has no build id; expected a build that is linked with --build-id" >&2 && exit 1; }
+[ -n "$build_id" ] || fail "$binary has no build id; expected a build that is linked with --build-id"
 root=$stage/symbols
 symbols=usr/lib/debug/.build-id/${build_id:0:2}/${build_id:2}.debug
 mkdir -p "$root/DEBIAN" "$root/${symbols%/*}"
-objcopy --only-keep-debug "$binary" "$root/$symbols"
+"${tools}objcopy" --only-keep-debug "$binary" "$root/$symbols"
 chmod 644 "$root/$symbols"
 {
     echo "Package: pgstead-dbgsym"

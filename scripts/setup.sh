@@ -13,6 +13,8 @@
 # Only when they are named:
 #   faults     ip, nft and strace, for drills that break the network or a disk
 #   package    the tools that build the Debian package and the RPM
+#   arm64      what builds for arm64 on an amd64 machine: Rust's library for it, and the part arm64-tools, which has a C compiler and QEMU
+#   debootstrap the program that makes a root of Debian
 #   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
 #   azurite    Microsoft's emulator of Azure Blob Storage, from npm into target/
@@ -56,7 +58,7 @@ slow-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patr
 long-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images vm seaweedfs azurite) ;;
 esac
 packages=() # Debian packages.
-rust=()     # Any of: toolchain, components.
+rust=()     # Any of: toolchain, components, arm64.
 pinned=()   # Versions of Postgres, under target/.
 deny=no
 runner=no
@@ -203,11 +205,25 @@ check_package() {
     has strip || packages+=(binutils)
 }
 
+check_arm64-tools() {
+    has aarch64-linux-gnu-gcc && [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || packages+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
+    has qemu-aarch64 || packages+=(qemu-user)
+}
+
+check_arm64() {
+    check_arm64-tools
+    compgen -G "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu 2>/dev/null)/libstd-*.rlib" >/dev/null || rust+=(arm64)
+}
+
+check_debootstrap() {
+    has debootstrap || [ -x /usr/sbin/debootstrap ] || packages+=(debootstrap)
+    [ -r /usr/share/keyrings/debian-archive-keyring.gpg ] || packages+=(debian-archive-keyring)
+}
+
 check_docker() {
     if ! has docker || ! { has dockerd || [ -x /usr/sbin/dockerd ] || docker info >/dev/null 2>&1; }; then packages+=(docker.io); fi
     docker compose version >/dev/null 2>&1 || has docker-compose || packages+=(docker-compose)
-    has debootstrap || [ -x /usr/sbin/debootstrap ] || packages+=(debootstrap)
-    [ -r /usr/share/keyrings/debian-archive-keyring.gpg ] || packages+=(debian-archive-keyring)
+    check_debootstrap
     has strip || packages+=(binutils)
     has jq || packages+=(jq)
     /usr/bin/python3 -c 'import yaml' 2>/dev/null || packages+=(python3-yaml)
@@ -232,7 +248,7 @@ check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | runner | test | vm | verify | faults | package | docker | patroni | ansible | images) "check_$part" ;;
+    build | postgres | runner | test | vm | verify | faults | package | arm64 | arm64-tools | debootstrap | docker | patroni | ansible | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     azurite)
         cmp -s tests/cluster/azurite.json target/azurite/installed.json || azurite=yes
@@ -244,7 +260,7 @@ for part in "${parts[@]}"; do
     pinned-18) check_pinned 18.6 ;;
     python) has python3 || packages+=(python3) ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, runner, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
+    *) fail "there is no part $part; expected build, postgres, runner, test, vm, verify, faults, package, arm64, arm64-tools, debootstrap, docker, patroni, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
     esac
 done
 
@@ -255,6 +271,7 @@ fi
 [ ${#packages[@]} -eq 0 ] || say "will install the Debian packages: ${packages[*]}"
 [[ " ${rust[*]-} " != *" toolchain "* ]] || say "will install Rust $rust_wanted with rustup, for this user"
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
+[[ " ${rust[*]-} " != *" arm64 "* ]] || say "will install Rust's library for arm64 with rustup, for this user"
 [ ${#locales[@]} -eq 0 ] || say "will compile the locales ${locales[*]} into /usr/lib/locale; the machine's default stays"
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
 [ "$axe" = no ] || say "will install the npm package of tests/browser/package.json into target/browser"
@@ -335,6 +352,11 @@ install_toolchain() {
 install_components() {
     has rustup || fail "rustfmt or clippy is missing; install them by the means by which Rust was installed"
     rustup component add rustfmt clippy
+}
+
+install_arm64() {
+    has rustup && rustup target add aarch64-unknown-linux-gnu ||
+        fail "Rust's library for aarch64-unknown-linux-gnu is missing; install it by the means by which Rust was installed"
 }
 
 install_s3() {

@@ -4,14 +4,16 @@
 # and checked against Debian's signatures by apt, and only unpacked.
 #
 # Usage: scripts/vm-root.sh [--have]     (--have only says whether it is there, by the exit status)
-#   SUITE=bookworm    the release of Debian that the machine has
+#   SUITE=bookworm    the release of Debian that the machine has; trixie by default on a system that is newer than Debian 12
 set -euo pipefail
 cd "$(dirname "$0")/.."
 own="scripts/$(basename "$0")"
 
-suite=${SUITE:-bookworm}
+# Programs that are built here need a glibc as new as this machine's.
+suite=trixie
+[[ $(getconf GNU_LIBC_VERSION) > "glibc 2.36" ]] || suite=bookworm
+suite=${SUITE:-$suite}
 home="$PWD/target/vm-root"
-[ "$suite" = bookworm ] || home="$home-$suite"
 keys=/usr/share/keyrings/debian-archive-keyring.gpg
 # What makes the machine what it is.
 made_as="$suite $(cat "$own" tests/vm/first-init tests/vm/init | sha256sum | cut -c 1-16)"

@@ -111,6 +111,22 @@ mod tests {
     }
 
     #[test]
+    fn a_broken_server_that_members_have_used_is_not_passed_over() {
+        let root = tempfile::tempdir().unwrap();
+        let config = NodeConfig { data_dir: root.path().join("d"), ..config(root.path(), &["17.2", "broken"], true) };
+        let find_with_copy_of = |name: &str| {
+            let (copy, bin) = (Layout::new(&config.data_dir).kept_postgres().join("16.1"), root.path().join(name));
+            let bin = bin.canonicalize().unwrap();
+            let note = serde_json::json!({ "version": "16.1", "bin": bin, "share": "", "library": "", "modified": [] });
+            std::fs::create_dir_all(&copy).unwrap();
+            std::fs::write(copy.join("copied.json"), note.to_string()).unwrap();
+            Installations::find(&config).map_err(|error| error.to_string())
+        };
+        assert_eq!(find_with_copy_of("17.2").unwrap().passed_over.len(), 1);
+        assert!(find_with_copy_of("broken").unwrap_err().starts_with("members have used a Postgres that fails now"));
+    }
+
+    #[test]
     fn disks_from_another_processor_are_refused() {
         let root = tempfile::tempdir().unwrap();
         let start = |own| ensure_processor(&Layout::new(root.path()), &own).map_err(|error| error.to_string());

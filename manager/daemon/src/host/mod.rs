@@ -11,6 +11,7 @@ pub mod installations;
 pub mod kept_postgres;
 pub mod mesh_config;
 pub mod pace;
+pub mod pool_config;
 pub mod resources_config;
 pub mod saved_keys;
 pub mod saved_settings;

@@ -1,7 +1,8 @@
 //! `pgstead pool rotate-key`: creates a new key for the encrypted volumes of this host's pool. The daemon finds the key automatically, adds
 //! it to every volume and snapshot, and removes the old key from them.
 
-use crate::host::config::{NodeConfig, PoolConfig, PoolDriver};
+use crate::host::config::NodeConfig;
+use crate::host::pool_config::{PoolConfig, PoolDriver};
 use anyhow::{Context, bail};
 use clap::Args;
 use pgstead_volumes::KeyDirectory;

@@ -1,7 +1,7 @@
 //! Opens the node's storage pools when the daemon starts.
 
 use super::prepare_host::LocalHost;
-use crate::host::config::{Pool, PoolConfig};
+use crate::host::pool_config::{Pool, PoolConfig};
 use crate::member_state::instances::Instances;
 use crate::storage::{OpeningDriver, Pools, Storage};
 use anyhow::Context;

@@ -3,7 +3,8 @@
 
 use super::fields::{expected_type, keys};
 use super::page::{Page, table_head, table_row};
-use crate::host::config::{NodeConfig, PoolConfig};
+use crate::host::config::NodeConfig;
+use crate::host::pool_config::PoolConfig;
 use crate::host::uid_range::UidRange;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

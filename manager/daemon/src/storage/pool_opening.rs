@@ -2,7 +2,7 @@
 //! The daemon does not wait for that. Calls fail until the pool is open, so that no caller mistakes its volumes for lost.
 
 use crate::error_chain::chain;
-use crate::host::config::Pool;
+use crate::host::pool_config::Pool;
 use crate::tasks;
 use async_trait::async_trait;
 use pgstead_types::{Bytes, SnapshotId, Tick, VolumeId};

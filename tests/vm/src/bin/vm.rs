@@ -103,14 +103,7 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
         Job {
             run: format!("exec /payload/{script}"),
             programs: [
-                (
-                    "pgstead",
-                    own.with_file_name(if WITH_RELEASE_BUILD.contains(&script) {
-                        "../release/pgstead"
-                    } else {
-                        "pgstead"
-                    }),
-                ),
+                ("pgstead", pgstead_for(script, own)),
                 (COMMON, scripts.join(COMMON)),
                 (THREE_HOSTS, scripts.join(THREE_HOSTS)),
                 (UNIT, scripts.join("../../../packaging/systemd").join(UNIT)),
@@ -125,6 +118,12 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
         }
     }));
     jobs
+}
+
+/// The binary that a script tests: `PGSTEAD_BIN`, or else a build beside this program.
+fn pgstead_for(script: &str, own: &Path) -> PathBuf {
+    let built = if WITH_RELEASE_BUILD.contains(&script) { "../release/pgstead" } else { "pgstead" };
+    std::env::var_os("PGSTEAD_BIN").map_or_else(|| own.with_file_name(built), PathBuf::from)
 }
 
 fn boot(root: &Path, job: &Job) -> anyhow::Result<()> {

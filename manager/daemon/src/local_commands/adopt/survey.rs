@@ -4,7 +4,7 @@ use super::context::{Adoption, cannot, follows, refused, state_of};
 use super::directory::{self, Control};
 use super::old_servers::{self, Standbys, unusable};
 use super::patroni::{Member, dynamic_configuration};
-use crate::host::config::PoolDriver;
+use crate::host::pool_config::PoolDriver;
 use pgstead_api::imports::{ImportObstacleView, ImportView};
 use pgstead_api::view::{ClusterView, DataState, MemberState, MemberView};
 use pgstead_cli::adoption::{Host, Inputs, Translation, read_hba, translate};

@@ -1,6 +1,7 @@
 //! `pgstead pool ballast`: reserves or releases a pool's emergency space. It runs on the host, with or without a running daemon.
 
-use crate::host::config::{NodeConfig, Pool};
+use crate::host::config::NodeConfig;
+use crate::host::pool_config::Pool;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use pgstead_types::Bytes;

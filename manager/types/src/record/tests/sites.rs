@@ -1,6 +1,8 @@
 //! A node's address for clients, and the processor of a cluster.
 
 use super::{node, world};
+use crate::network::addresses::{AddressKind, SharedAddress};
+use crate::network::settings::NetworkChange;
 use crate::record::{Command, NodeRecord, Record, SITES};
 use crate::{Processor, WallTime};
 
@@ -15,6 +17,20 @@ fn an_address_for_clients_waits_for_its_format_and_belongs_to_one_node() {
     let mut record = Record { form: SITES, ..world() };
     assert!(give(&mut record, 1, "203.0.113.1") && give(&mut record, 2, "203.0.113.2"));
     assert!(!give(&mut record, 3, "203.0.113.1") && !give(&mut record, 3, &node(1).host));
+}
+
+#[test]
+fn an_address_is_shared_or_a_nodes_whichever_came_first() {
+    let mut record = Record { form: SITES, ..world() };
+    let share = |record: &mut Record, address: &str| {
+        let address = SharedAddress { address: address.parse().unwrap(), kind: AddressKind::Floating, names: vec![] };
+        let change = NetworkChange::PutAddress { name: "db".to_string(), address };
+        record.apply(&Command::Network { at: WallTime(0), change }).map(drop).map_err(|why| why.to_string())
+    };
+    assert!(give(&mut record, 1, "203.0.113.1"));
+    assert!(share(&mut record, "203.0.113.1").unwrap_err().contains("is the client_address of node"));
+    assert_eq!(share(&mut record, "203.0.113.9"), Ok(()));
+    assert!(!give(&mut record, 2, "203.0.113.9"));
 }
 
 #[test]
