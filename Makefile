@@ -138,6 +138,7 @@ upgrade: ## Upgrade a deployment of each commit in FROM to this build, host by h
 
 .PHONY: try-reboot
 try-reboot: ## Reboot the leader's host under a writer, with systemd in namespaces, as root
+	@scripts/setup.sh build postgres systemd
 	@$(BUILD_DEBUG)
 	@scripts/try-reboot.sh
 
@@ -160,8 +161,18 @@ try-ansible: ## Install, repeat and upgrade with the Ansible role on three hosts
 
 .PHONY: try-readme
 try-readme: ## Run the README's commands for an installation on one host with systemd in namespaces, as root
-	@scripts/setup.sh package postgres
+	@scripts/setup.sh package postgres systemd
 	@scripts/try-readme.sh
+
+SUITES ?= bookworm trixie
+.PHONY: try-debian
+try-debian: ## Run `make demo`, `make test` and the README's installation as a user with sudo in a fresh root of Debian 12 and 13, as root: hours
+	@scripts/setup.sh build runner debootstrap
+	@for suite in $(SUITES); do \
+		rm -rf --one-file-system target/debian-$$suite; \
+		scripts/in-debian.sh $$suite 'make demo; make test; make package; sudo PGSTEAD_BIN=target/dist/pgstead make try-readme'; \
+		rm -rf --one-file-system target/debian-$$suite; \
+	done
 
 .PHONY: docker
 docker: ## Build the image without a registry, start docker/compose.yaml and drill it, as root
@@ -175,13 +186,19 @@ try-ci: ## Run the steps of the GitHub action, the GitLab template and ci/drill.
 
 BODIES ?=
 # As in tests/vm/src/bin/vm.rs.
-VM_RELEASE_SCRIPTS := three-nodes-on-lvm.sh mesh.sh power-cuts.sh
+VM_RELEASE_SCRIPTS := three-nodes-on-lvm.sh mesh.sh power-cuts.sh demo.sh
 .PHONY: vm
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@$(BUILD_DEBUG) --quiet --bin vm --bin vm-guest
 	@$(if $(strip $(foreach name,$(or $(BODIES),all),$(findstring $(name),all $(VM_RELEASE_SCRIPTS)))),$(if $(PGSTEAD_BIN),true,cargo build $(LOCKED) --release -p pgstead --bin pgstead))
 	@target/debug/vm $(BODIES)
+
+.PHONY: vm-arm64
+vm-arm64: ## Run the demo, backups and restores with the build for arm64, in a virtual machine with that processor (BODIES=name for other scripts)
+	@scripts/setup.sh build vm-arm64
+	@$(BUILD_DEBUG) --quiet --bin vm
+	@binary=$$(scripts/binary.sh arm64) && PGSTEAD_BIN=$$binary target/debug/vm --arm64 $(or $(BODIES),demo.sh backups.sh)
 
 .PHONY: verify
 verify: ## Check format, lints, dependencies and the repository itself; never writes

@@ -14,6 +14,7 @@
 #   faults     ip, nft and strace, for drills that break the network or a disk
 #   package    the tools that build the Debian package and the RPM
 #   arm64      what builds for arm64 on an amd64 machine: Rust's library for it, and the part arm64-tools, which has a C compiler and QEMU
+#   vm-arm64   QEMU for arm64, and in target/ the virtual machine with that processor
 #   debootstrap the program that makes a root of Debian
 #   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
@@ -24,6 +25,7 @@
 #   extensions Postgres 15 and 17 with pgvector, PostGIS, pg_cron and pgaudit in target/; it needs micromamba
 #   images     all OCI images for the tests in target/, also those of Postgres 17 and of two minor versions
 #   patroni    Patroni in target/, and etcd (neither is started)
+#   systemd    what the hosts of scripts/systemd-hosts.bash need
 #   ansible    ansible-core in target/, and what the hosts of its test need
 #   pgbackrest the program that backups are measured beside
 #   python     Python, for scripts/rotation
@@ -73,6 +75,7 @@ newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
 axe=no   # An npm package, under target/.
 vm=no    # A kernel and a root for it, under target/.
+vm_arm64=no
 # OCI archives under target/: no, quick or long.
 images=no
 
@@ -182,11 +185,23 @@ check_images() {
     check_image_sources
 }
 
-check_vm() {
-    has qemu-system-x86_64 || packages+=(qemu-system-x86)
+check_vm_tools() {
+    has xz || packages+=(xz-utils)
     has mke2fs || [ -x /usr/sbin/mke2fs ] || [ -x /sbin/mke2fs ] || packages+=(e2fsprogs)
     [ -r /usr/share/keyrings/debian-archive-keyring.gpg ] || packages+=(debian-archive-keyring)
+}
+
+check_vm() {
+    has qemu-system-x86_64 || packages+=(qemu-system-x86)
+    check_vm_tools
     scripts/vm-root.sh --have || vm=yes
+}
+
+check_vm-arm64() {
+    has qemu-system-aarch64 || packages+=(qemu-system-arm)
+    has qemu-aarch64 || packages+=(qemu-user)
+    check_vm_tools
+    scripts/vm-root.sh --arm64 --have || vm_arm64=yes
 }
 
 check_verify() {
@@ -236,9 +251,16 @@ check_patroni() {
     cmp -s tests/cluster/patroni.txt target/patroni/patroni.txt || patroni=yes
 }
 
-check_ansible() {
+check_systemd() {
+    check_faults
     has jq || packages+=(jq)
+    has pgrep || packages+=(procps)
+    has script || packages+=(bsdutils)
     [ -x /lib/systemd/systemd ] || packages+=(systemd)
+}
+
+check_ansible() {
+    check_systemd
     /usr/bin/python3 -c 'import apt' 2>/dev/null || packages+=(python3-apt)
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s scripts/ansible.txt target/ansible/ansible.txt || ansible=yes
@@ -248,7 +270,7 @@ check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | runner | test | vm | verify | faults | package | arm64 | arm64-tools | debootstrap | docker | patroni | ansible | images) "check_$part" ;;
+    build | postgres | runner | test | vm | vm-arm64 | verify | faults | package | arm64 | arm64-tools | debootstrap | docker | patroni | systemd | ansible | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     azurite)
         cmp -s tests/cluster/azurite.json target/azurite/installed.json || azurite=yes
@@ -260,11 +282,11 @@ for part in "${parts[@]}"; do
     pinned-18) check_pinned 18.6 ;;
     python) has python3 || packages+=(python3) ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, runner, test, vm, verify, faults, package, arm64, arm64-tools, debootstrap, docker, patroni, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
+    *) fail "there is no part $part; expected build, postgres, runner, test, vm, vm-arm64, verify, faults, package, arm64, arm64-tools, debootstrap, docker, patroni, systemd, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]} + ${#locales[@]})) -eq 0 ] && [[ $runner$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions =~ ^(no)+$ ]]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]} + ${#locales[@]})) -eq 0 ] && [[ $runner$deny$linters$newer$vm$vm_arm64$s3$seaweedfs$axe$patroni$ansible$images$azurite$extensions =~ ^(no)+$ ]]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -443,6 +465,7 @@ done
 [ ${#pinned[@]} -eq 0 ] || scripts/pinned-postgres.sh "${pinned[@]}"
 [ "$extensions" = no ] || scripts/extensions.sh
 [ "$vm" = no ] || scripts/vm-root.sh
+[ "$vm_arm64" = no ] || scripts/vm-root.sh --arm64
 [ "$images" != quick ] || scripts/test-images.py
 [ "$images" != long ] || scripts/test-images.py --long
 

@@ -3,7 +3,7 @@
 # image with LVM, the tools around it and Postgres. Nothing is installed on this machine: the packages are Debian's own, fetched
 # and checked against Debian's signatures by apt, and only unpacked.
 #
-# Usage: scripts/vm-root.sh [--have]     (--have only says whether it is there, by the exit status)
+# Usage: scripts/vm-root.sh [--arm64] [--have]     (--arm64 is a second machine; --have only says whether it is there, by the exit status)
 #   SUITE=bookworm    the release of Debian that the machine has; trixie by default on a system that is newer than Debian 12
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,6 +14,12 @@ suite=trixie
 [[ $(getconf GNU_LIBC_VERSION) > "glibc 2.36" ]] || suite=bookworm
 suite=${SUITE:-$suite}
 home="$PWD/target/vm-root"
+architecture=amd64 libraries_in=usr/lib/x86_64-linux-gnu loader=usr/lib64/ld-linux-x86-64.so.2 emulator=()
+if [ "${1-}" = --arm64 ]; then
+    shift
+    home=$home-arm64
+    architecture=arm64 libraries_in=usr/lib/aarch64-linux-gnu loader=usr/lib/ld-linux-aarch64.so.1 emulator=(qemu-aarch64)
+fi
 keys=/usr/share/keyrings/debian-archive-keyring.gpg
 # What makes the machine what it is.
 made_as="$suite $(cat "$own" tests/vm/first-init tests/vm/init | sha256sum | cut -c 1-16)"
@@ -44,7 +50,7 @@ trap 'rm -rf "$work"' EXIT
 } >"$work/sources.list"
 apt=(-qq -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=/dev/null -o "Dir::State::Lists=$work/lists"
     -o "Dir::Cache=$work/cache" -o Dir::State::Status=/dev/null -o APT::Sandbox::User=root -o Acquire::Languages=none
-    -o Acquire::Retries=3 -o APT::Update::Error-Mode=any)
+    -o "APT::Architecture=$architecture" -o "APT::Architectures=$architecture" -o Acquire::Retries=3 -o APT::Update::Error-Mode=any)
 
 say "will fetch a kernel, LVM and Postgres of Debian's $suite into ${home#"$PWD/"}, for the virtual machine (about 200 MB; nothing is installed)"
 apt-get "${apt[@]}" update || fail "apt-get could not fetch the lists of $suite; see its own words above"
@@ -52,7 +58,7 @@ depends() {
     apt-cache "${apt[@]}" depends "$@" --no-recommends --no-suggests --no-conflicts --no-breaks \
         --no-replaces --no-enhances
 }
-kernel=$(depends linux-image-amd64 | sed -n 's/^ *Depends: //p' | head -n 1)
+kernel=$(depends "linux-image-$architecture" | sed -n 's/^ *Depends: //p' | head -n 1)
 postgres=$(depends postgresql | sed -n 's/^ *Depends: \(postgresql-[0-9]*\)$/\1/p' | head -n 1)
 [ -n "$kernel" ] && [ -n "$postgres" ] || fail "Debian's $suite names no kernel or no Postgres"
 programs=(base-files base-passwd bash busybox-static coreutils cryptsetup-bin dmsetup e2fsprogs grep iproute2 kmod libc-bin lvm2 mount nftables
@@ -88,7 +94,7 @@ modules="$work/root/usr/lib/modules/$version"
 kmod() {
     local as=$1
     shift
-    "$work/root/usr/lib64/ld-linux-x86-64.so.2" --library-path "$work/root/usr/lib/x86_64-linux-gnu" --argv0 "$as" \
+    "${emulator[@]}" "$work/root/$loader" --library-path "$work/root/$libraries_in" --argv0 "$as" \
         "$work/root/usr/bin/kmod" "$@"
 }
 kmod depmod -b "$work/kernel" "$version"
@@ -152,13 +158,15 @@ done
 cp tests/vm/first-init "$work/first/init"
 chmod 755 "$work/first/init"
 mkdir "$home.new" 2>/dev/null || { rm -rf "$home.new" && mkdir "$home.new"; }
-(cd "$work/first" && find . | "$work/root/usr/bin/busybox" cpio -o -H newc 2>/dev/null | gzip -1 >"$home.new/first.img")
+(cd "$work/first" && find . | "${emulator[@]}" "$work/root/usr/bin/busybox" cpio -o -H newc 2>/dev/null | gzip -1 >"$home.new/first.img")
 cp "$work/kernel/boot/vmlinuz-$version" "$home.new/kernel"
 # For the tests of members in microVMs. An emulated processor takes seconds to unpack a kernel, so it is unpacked here.
-cp -a "$modules" "$home.new/modules"
-xz_at=$(LC_ALL=C grep -abo -P '\xfd7zXZ' "$home.new/kernel" | LC_ALL=C sed -n '1s/:.*//p')
-xz --decompress --single-stream < <(tail -c "+$((xz_at + 1))" "$home.new/kernel") >"$home.new/vmlinux" ||
-    fail "the kernel of $suite is not packed with xz"
+if [ "$architecture" = amd64 ]; then
+    cp -a "$modules" "$home.new/modules"
+    xz_at=$(LC_ALL=C grep -abo -P '\xfd7zXZ' "$home.new/kernel" | LC_ALL=C sed -n '1s/:.*//p')
+    xz --decompress --single-stream < <(tail -c "+$((xz_at + 1))" "$home.new/kernel") >"$home.new/vmlinux" ||
+        fail "the kernel of $suite is not packed with xz"
+fi
 
 size_mb=$(($(du -sm "$work/root" | cut -f 1) + 200))
 mke2fs -q -t ext4 -O ^has_journal -m 0 -d "$work/root" -E root_owner=0:0 "$home.new/root.img" "${size_mb}M" ||

@@ -27,9 +27,8 @@ pub fn main() -> anyhow::Result<()> {
     ensure!(parts.chars().all(|c| c.is_ascii_lowercase() || c == ' '), "PARTS is {parts:?}; expected words");
     let run = format!("ROUNDS={rounds} MEGABYTES={megabytes} PARTS='{parts}' exec /payload/{SCRIPT}");
     let programs = [("pgstead", product.as_path()), ("common.sh", &common), (SCRIPT, &script)];
-    let root = machine::root()?;
     let boot = Boot {
-        root: &root,
+        hardware: machine::Hardware::X86_64,
         programs: &programs,
         run: &run,
         processors: 2,

@@ -18,16 +18,52 @@ const DIRECTORY_BYTES_MAX: u64 = 1 << 30;
 const MEMORY_MB: u32 = 2048;
 /// The kernel command line. Address randomisation is off, because QEMU translates code again for each new address. That makes many short
 /// programs six times faster. The other options disable security hardening, which makes emulated context switches slow.
-const KERNEL: &str =
-    "console=ttyS0 quiet panic=-1 norandmaps nokaslr mitigations=off pti=off init_on_alloc=0 audit=0 nowatchdog";
-/// The emulated CPU model. It lacks wide vector registers, which QEMU emulates slowly, and has AES instructions, which QEMU runs fast.
-const PROCESSOR: &str = "Westmere";
+const KERNEL: &str = "quiet panic=-1 norandmaps nokaslr mitigations=off pti=off init_on_alloc=0 audit=0 nowatchdog";
+
+/// The emulated hardware, and the image that was made for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hardware {
+    /// The part of `scripts/setup.sh` that makes the image.
+    setup: &'static str,
+    /// The image's directory below `target`.
+    image: &'static str,
+    qemu: &'static str,
+    board: &'static str,
+    /// A CPU model without wide vector registers, which QEMU emulates slowly, and with AES instructions, which QEMU runs fast.
+    model: &'static str,
+    console: &'static str,
+}
+
+impl Hardware {
+    pub const X86_64: Self = Self {
+        setup: "vm",
+        image: "vm-root",
+        qemu: "qemu-system-x86_64",
+        board: "q35",
+        model: "Westmere",
+        console: "ttyS0",
+    };
+    pub const ARM64: Self = Self {
+        setup: "vm-arm64",
+        image: "vm-root-arm64",
+        qemu: "qemu-system-aarch64",
+        board: "virt",
+        model: "neoverse-n1",
+        console: "ttyAMA0",
+    };
+
+    /// Returns the directory in which `scripts/vm-root.sh` has built the kernel and the root image.
+    fn root(self) -> anyhow::Result<PathBuf> {
+        let (root, part) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target").join(self.image), self.setup);
+        ensure!(root.join("made").exists(), "there is no machine at {}; run scripts/setup.sh {part}", root.display());
+        Ok(root)
+    }
+}
 
 /// The configuration of one virtual machine.
 #[derive(Clone, Debug)]
 pub struct Boot<'a> {
-    /// The directory with the kernel and root image that `scripts/vm-root.sh` has built.
-    pub root: &'a Path,
+    pub hardware: Hardware,
     /// Files and directories to copy into the guest's `/payload`, each with its name there and its path on the host.
     pub programs: &'a [(&'a str, &'a Path)],
     /// The shell command that the guest runs.
@@ -50,18 +86,21 @@ pub struct Verdict {
 
 /// Boots a virtual machine, passes each console line to `on_line`, and waits until the guest's command ends.
 pub fn run(boot: &Boot<'_>, mut on_line: impl FnMut(&str)) -> anyhow::Result<Verdict> {
+    let Hardware { setup, qemu: program, board, model, console, .. } = boot.hardware;
+    let root = boot.hardware.root()?;
     let dir = TempDir::new().context("cannot make a folder for the machine")?;
     let payload = make_payload(dir.path(), boot)?;
-    let mut args = vec!["-M", "q35", "-accel", "tcg,thread=multi,tb-size=512", "-cpu", PROCESSOR, "-nodefaults"];
+    let mut args = vec!["-M", board, "-accel", "tcg,thread=multi,tb-size=512", "-cpu", model, "-nodefaults"];
     args.extend(["-no-user-config", "-nographic", "-no-reboot", "-serial", "stdio", "-append"]);
-    args.push(KERNEL);
+    let kernel = format!("console={console} {KERNEL}");
+    args.push(&kernel);
     let memory = format!("{MEMORY_MB}");
     let processors = format!("{}", boot.processors);
     args.extend(["-m", &memory, "-smp", &processors]);
-    let mut qemu = command("qemu-system-x86_64");
-    qemu.args(args).arg("-kernel").arg(boot.root.join("kernel")).arg("-initrd").arg(boot.root.join("first.img"));
+    let mut qemu = command(program);
+    qemu.args(args).arg("-kernel").arg(root.join("kernel")).arg("-initrd").arg(root.join("first.img"));
     let drive = |path: &Path, more: &str| format!("file={},format=raw,if=virtio{more}", path.display());
-    qemu.arg("-drive").arg(drive(&boot.root.join("root.img"), ",snapshot=on"));
+    qemu.arg("-drive").arg(drive(&root.join("root.img"), ",snapshot=on"));
     qemu.arg("-drive").arg(drive(&payload, ",readonly=on"));
     for number in 0..boot.disks {
         let path = dir.path().join(format!("disk-{number}"));
@@ -71,7 +110,7 @@ pub fn run(boot: &Boot<'_>, mut on_line: impl FnMut(&str)) -> anyhow::Result<Ver
         qemu.arg("-drive").arg(drive(&path, ",cache=unsafe,discard=unmap"));
     }
     let child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
-    let mut child = Ended(child.context("cannot start qemu-system-x86_64; run scripts/setup.sh vm")?);
+    let mut child = Ended(child.with_context(|| format!("cannot start {program}; run scripts/setup.sh {setup}"))?);
     let stdout = child.0.stdout.take().context("its output was asked for")?;
     let (lines, console) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
@@ -108,13 +147,6 @@ pub fn run(boot: &Boot<'_>, mut on_line: impl FnMut(&str)) -> anyhow::Result<Ver
     }
 }
 
-/// Returns the directory in which `scripts/vm-root.sh` builds the machine's image.
-pub fn root() -> anyhow::Result<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/vm-root");
-    ensure!(root.join("made").exists(), "there is no machine at {}; run scripts/setup.sh vm", root.display());
-    Ok(root)
-}
-
 /// A QEMU process that is killed when this value is dropped.
 struct Ended(Child);
 
@@ -139,7 +171,8 @@ fn make_payload(dir: &Path, boot: &Boot<'_>) -> anyhow::Result<PathBuf> {
         }
         fs::copy(program, &to).with_context(|| format!("cannot copy {}", program.display()))?;
         // Strip debug symbols. They are most of a debug build, and the guest reads programs from a slow emulated disk.
-        if fs::read(&to).is_ok_and(|bytes| bytes.starts_with(b"\x7fELF")) {
+        // The host's `strip` reads no program for arm64, and that one is an optimised build.
+        if boot.hardware == Hardware::X86_64 && fs::read(&to).is_ok_and(|bytes| bytes.starts_with(b"\x7fELF")) {
             run_here(command("strip").arg("--strip-debug").arg(&to))?;
         }
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755)).context("cannot set a mode")?;

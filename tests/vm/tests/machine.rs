@@ -6,7 +6,7 @@ use std::time::Duration;
 
 fn run(programs: &[(&str, &Path)], run: &str, processors: u8) {
     let boot = Boot {
-        root: &machine::root().expect("setup has made it"),
+        hardware: machine::Hardware::X86_64,
         programs,
         run,
         processors,

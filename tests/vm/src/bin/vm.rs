@@ -1,8 +1,9 @@
 //! `make vm`: boots virtual machines, runs the volume suite and the scripts with Postgres on LVM, and prints their output.
 //! Arguments select tests and scripts by substrings of their names. `all` selects everything.
+//! With `--arm64` before them, the scripts run on that processor, and `PGSTEAD_BIN` must name a build for it.
 
 use anyhow::{Context, ensure};
-use pgstead_vm::machine::{self, Boot};
+use pgstead_vm::machine::{self, Boot, Hardware};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -16,7 +17,7 @@ const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// The test scripts that run in a virtual machine, each with the number of disks that it needs and the size of each disk in GiB.
-const SCRIPTS: [(&str, usize, u64); 13] = [
+const SCRIPTS: [(&str, usize, u64); 14] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
     (POWER_CUTS, 3, 4),
@@ -29,12 +30,14 @@ const SCRIPTS: [(&str, usize, u64); 13] = [
     ("backups.sh", 2, 6),
     ("containers.sh", 1, 8),
     (MESH, 1, 1),
+    (DEMO, 1, 4),
     (UPGRADE, 2, 8),
 ];
 const POWER_CUTS: &str = "power-cuts.sh";
 const MESH: &str = "mesh.sh";
+const DEMO: &str = "demo.sh";
 /// These scripts run the release build. Three debug daemons fill two emulated processors, so that leases end without any fault.
-const WITH_RELEASE_BUILD: [&str; 3] = [FIRST, MESH, POWER_CUTS];
+const WITH_RELEASE_BUILD: [&str; 4] = [FIRST, MESH, POWER_CUTS, DEMO];
 const UPGRADE: &str = "major-upgrade.sh";
 /// The files that only that script needs, each with its directory in the repository.
 const FOR_UPGRADE: [(&str, &str); 4] = [
@@ -54,17 +57,17 @@ struct Job {
 }
 
 fn main() -> anyhow::Result<()> {
-    let parts: Vec<String> = std::env::args().skip(1).collect();
+    let mut arguments = std::env::args().skip(1).peekable();
+    let hardware = arguments.next_if_eq("--arm64").map_or(Hardware::X86_64, |_| Hardware::ARM64);
+    let parts: Vec<String> = arguments.collect();
     let jobs = jobs(&parts, &std::env::current_exe().context("cannot find this program")?);
-    let root = machine::root()?;
     let processors = Processors::of_this_host();
     let failed: Vec<String> = std::thread::scope(|scope| {
         let mut begun = Vec::new();
         for job in &jobs {
             let taken = processors.take(job.processors);
-            let root = &root;
             begun.push(scope.spawn(move || {
-                let ended = boot(root, job);
+                let ended = boot(hardware, job);
                 drop(taken);
                 ended.err().map(|error| format!("{}: {error:#}", job.run))
             }));
@@ -126,10 +129,10 @@ fn pgstead_for(script: &str, own: &Path) -> PathBuf {
     std::env::var_os("PGSTEAD_BIN").map_or_else(|| own.with_file_name(built), PathBuf::from)
 }
 
-fn boot(root: &Path, job: &Job) -> anyhow::Result<()> {
+fn boot(hardware: Hardware, job: &Job) -> anyhow::Result<()> {
     let programs: Vec<(&str, &Path)> = job.programs.iter().map(|(name, path)| (*name, path.as_path())).collect();
     let boot = Boot {
-        root,
+        hardware,
         programs: &programs,
         run: &job.run,
         processors: job.processors,
