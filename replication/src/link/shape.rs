@@ -12,6 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const KIND: &str = "first definition";
 const DOING: &str = "read the schema";
+/// Precedes each statement that joins whole catalogs. Their statistics are stale after a restore or many new tables, and with a wrong
+/// estimate Postgres would read one catalog for each row of another. `NOT IN` does so too, unless its list fits into `work_mem`.
+const WITH_HASHES: &str =
+    "SET LOCAL enable_nestloop = off; SET LOCAL enable_hashjoin = on; SET LOCAL work_mem = '64MB';";
 /// An import leaves these out, and says so before it begins. One that is made later counts as a difference.
 const LEFT_OUT: [&str; 4] = ["publication ", "subscription ", "security label ", "privilege on parameter "];
 
@@ -43,7 +47,7 @@ impl<'a> Reading<'a> {
     }
 
     async fn shape(&self, mut noted: BTreeMap<String, String>) -> Result<Shape> {
-        let query = format!("SELECT name, md5(definition), version FROM {}", self.definitions);
+        let query = format!("{WITH_HASHES} SELECT name, md5(definition), version FROM {}", self.definitions);
         let entry = |[name, hash, version]: [String; 3]| {
             // An unchanged row prints differently after a rename of an object that it names. That object has its own definition.
             let is_untouched = noted.remove(&name).is_some_and(|note| {
@@ -56,8 +60,10 @@ impl<'a> Reading<'a> {
 
     async fn texts(&self, names: &[String]) -> Result<BTreeMap<String, String>> {
         let names = text_array(names.iter().map(|name| bare(name)));
-        let query =
-            format!("SELECT name, definition FROM {} WHERE replace(name, '\"', '') = ANY ({names})", self.definitions);
+        let query = format!(
+            "{WITH_HASHES} SELECT name, definition FROM {} WHERE replace(name, '\"', '') = ANY ({names})",
+            self.definitions
+        );
         Ok(self.session.rows(DOING, &query).await?.into_iter().map(|[name, text]| (bare(&name), text)).collect())
     }
 }
@@ -75,7 +81,7 @@ fn notable(reading: &Reading<'_>) -> String {
 pub async fn note(link: &Link, side: Side, session: &Session) -> Result<()> {
     let (schema, found) = (&session.link, notable(&Reading::new(link, side, session)));
     let replace = format!(
-        "DELETE FROM {schema}.notes WHERE kind = '{KIND}'; INSERT INTO {schema}.notes SELECT '{KIND}', * FROM ({found}) o"
+        "{WITH_HASHES} DELETE FROM {schema}.notes WHERE kind = '{KIND}'; INSERT INTO {schema}.notes SELECT '{KIND}', * FROM ({found}) o"
     );
     session.run(DOING, &replace).await
 }
@@ -85,7 +91,7 @@ pub async fn note(link: &Link, side: Side, session: &Session) -> Result<()> {
 pub async fn forget_touched(link: &Link, source: &Session) -> Result<()> {
     let (schema, found) = (&source.link, notable(&Reading::new(link, Side::From, source)));
     let forget = format!(
-        "DELETE FROM {schema}.notes WHERE kind = '{KIND}' AND (name || value) COLLATE \"C\" IN
+        "{WITH_HASHES} DELETE FROM {schema}.notes WHERE kind = '{KIND}' AND (name || value) COLLATE \"C\" IN
            (SELECT (name || value) COLLATE \"C\" FROM {schema}.notes EXCEPT SELECT (name || value) COLLATE \"C\" FROM ({found}) o)"
     );
     source.run(DOING, &forget).await

@@ -8,10 +8,21 @@ use crate::remote::{conninfo, conninfo_word};
 use pgstead_types::links::{Link, Purpose, Side};
 use pgstead_types::majors;
 use pgstead_types::server_address::{ServerAddress, SslMode};
-use pgstead_types::{Secret, Tick};
+use pgstead_types::{Bytes, Secret, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The size of the linked tables, and the part of it that has arrived.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    pub begun: Tick,
+    /// The time that the measurement took.
+    pub took: Duration,
+    pub size: Bytes,
+    pub copied: Bytes,
+}
 
 /// After a job has failed or was cancelled, drop this value: a session may still be inside a statement.
 pub struct Sides {
@@ -22,6 +33,8 @@ pub struct Sides {
     sessions: BTreeMap<(usize, usize), (Arc<Session>, u64)>,
     /// The time and the result of the last comparison of the schemas.
     pub(super) compared: Option<(Tick, Vec<String>)>,
+    /// The last measurement of the first copy.
+    pub(super) progress: Option<Progress>,
     /// The reader's databases that had no fence at the last look.
     pub(super) unfenced: Vec<String>,
 }
@@ -29,7 +42,7 @@ pub struct Sides {
 impl Sides {
     /// A cluster's address has its members' hosts and the login [`Login::Admin`].
     pub fn new(link: Link, addresses: [Option<ServerAddress>; 2]) -> Self {
-        Self { link, addresses, sessions: BTreeMap::new(), compared: None, unfenced: Vec::new() }
+        Self { link, addresses, sessions: BTreeMap::new(), compared: None, progress: None, unfenced: Vec::new() }
     }
 
     pub fn set_link(&mut self, link: &Link) {

@@ -1,7 +1,7 @@
 //! Compares one table on two servers at one moment. Writers of that table wait until both sides have their snapshots, and not for the hash.
 
 use super::error::{LinkError, Result, obstacle, refuse_any};
-use super::marker::await_marker;
+use super::marker::await_marker_of;
 use super::session::{SAME_TEXT, SLOW_TIME_MAX, Session};
 use super::sides::Sides;
 use super::tables::{Choice, STORED, Table, linked};
@@ -113,7 +113,7 @@ impl Comparison {
         let (tries, wait) =
             if self.lockers.len() == 1 { (TRIES, LOCKED_TIME_MAX) } else { (10 * TRIES, LOCKED_TIME_MAX / 5) };
         for tried in 1.. {
-            self.catch_up(CATCH_UP_TIME_MAX).await?;
+            self.catch_up(table, CATCH_UP_TIME_MAX).await?;
             let taken = self.take_snapshots(table, wait, tried as usize).await;
             for session in self.lockers.iter().chain(self.readers.iter().filter(|_| taken.is_err())) {
                 session.run(DOING, "ROLLBACK").await?;
@@ -129,9 +129,9 @@ impl Comparison {
         Ok(Compared::of(&wanted.concat(), &held.concat()))
     }
 
-    async fn catch_up(&self, time: Duration) -> Result<()> {
+    async fn catch_up(&self, table: &str, time: Duration) -> Result<()> {
         for side in 0..self.lockers.len() {
-            await_marker(&self.readers[side], &self.readers[1 - side], time).await?;
+            await_marker_of(table, &self.readers[side], &self.readers[1 - side], time).await?;
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Comparison {
     async fn take_snapshots(&self, table: &str, wait: Duration, turn: usize) -> Result<()> {
         for side in (0..self.lockers.len()).map(|side| (side + turn) % self.lockers.len()) {
             self.lockers[side].run("lock a table", &lock(table)).await?;
-            await_marker(&self.readers[side], &self.readers[1 - side], wait).await?;
+            await_marker_of(table, &self.readers[side], &self.readers[1 - side], wait).await?;
         }
         for session in &self.readers {
             session.run(DOING, &snapshot(table)).await?;

@@ -4,7 +4,7 @@ use super::error::Result;
 use super::fence::Fence;
 use super::logins::{Login, keyed_hash};
 use super::session::Session;
-use super::sides::Sides;
+use super::sides::{Progress, Sides};
 use super::subscription::row_of;
 use super::tables::{Choice, linked};
 use super::{checks, sequences, shape, suspension, take_back};
@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Reading a large schema takes a good part of a second.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
+/// The progress of a copy needs the size of every table on both sides. It is measured again after this many times its duration.
+const PROGRESS_EVERY: u32 = 20;
 const DOING: &str = "read the state of the link";
 
 impl Sides {
@@ -38,18 +40,39 @@ impl Sides {
                 let (publisher, subscriber) = self.pair(side, database).await?;
                 observe(&publisher, &subscriber, &self.slot(database), self.link.databases.len(), &mut seen).await?;
             }
-            let (writer, reader) = self.pair(self.link.writer, database).await?;
-            if self.link.state == LinkState::Copying && self.link.purpose.copies() {
-                observe_copy(&writer, &reader, Choice::of(&self.link), &mut seen).await?;
-            }
+            let reader = self.session(self.link.writer.other(), database).await?;
             if self.link.purpose.moves() && !reader.is_fenced().await? {
                 seen.unfenced.push(reader.database.clone());
             }
+        }
+        if self.link.state == LinkState::Copying && self.link.purpose.copies() {
+            let Progress { size, copied, .. } = self.observe_copy().await?;
+            (seen.size, seen.copied) = (size, copied);
         }
         if self.unfenced != seen.unfenced {
             (self.unfenced, self.compared) = (seen.unfenced.clone(), None);
         }
         Ok(seen)
+    }
+
+    async fn observe_copy(&mut self) -> Result<Progress> {
+        let begun = Tick::now();
+        if let Some(last) = self.progress.filter(|last| begun.since(last.begun) < last.took * PROGRESS_EVERY) {
+            return Ok(last);
+        }
+        let query = "SELECT srrelid::regclass, CASE WHEN srsubstate IN ('i', 'd') THEN pg_table_size(srrelid) END FROM pg_subscription_rel";
+        let (mut size, mut copied) = (Bytes(0), Bytes(0));
+        for database in self.databases() {
+            let (writer, reader) = self.pair(self.link.writer, database).await?;
+            let arrived: BTreeMap<String, String> =
+                reader.rows(DOING, query).await?.into_iter().map(|[name, size]| (name, size)).collect();
+            for table in writer.tables(&linked(Choice::of(&self.link))).await? {
+                size.0 += table.size.0;
+                copied.0 +=
+                    arrived.get(&table.name).and_then(|size| size.parse().ok()).unwrap_or(u64::MAX).min(table.size.0);
+            }
+        }
+        Ok(*self.progress.insert(Progress { begun, took: Tick::now().since(begun), size, copied }))
     }
 
     /// Also completes a cutover, or undoes the rest of an abandoned one.
@@ -198,17 +221,5 @@ async fn observe(
         Some(_) => return Ok(()),
     };
     seen.stopped = Some(why);
-    Ok(())
-}
-
-async fn observe_copy(writer: &Session, reader: &Session, choice: Choice<'_>, seen: &mut LinkSeen) -> Result<()> {
-    let arrived = "SELECT srrelid::regclass, CASE WHEN srsubstate IN ('i', 'd') THEN pg_table_size(srrelid) END FROM pg_subscription_rel";
-    let arrived: BTreeMap<String, String> =
-        reader.rows(DOING, arrived).await?.into_iter().map(|[name, size]| (name, size)).collect();
-    for table in writer.tables(&linked(choice)).await? {
-        seen.size.0 += table.size.0;
-        seen.copied.0 +=
-            arrived.get(&table.name).and_then(|size| size.parse().ok()).unwrap_or(u64::MAX).min(table.size.0);
-    }
     Ok(())
 }

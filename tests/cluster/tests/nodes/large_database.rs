@@ -1,6 +1,7 @@
 //! One large, awkward database of an ordinary site goes through every road that copies or converts it. Postgres' own tools judge each copy.
 //!
 //! The wide tier uses 200 tables, and the long one 20,000. `PGSTEAD_TABLES` gives another number. Each road prints its time.
+//! The long logical import has 4,000, because Postgres reads the whole publication for the first copy of each table.
 
 use crate::support::{Bed, LATER, session};
 use anyhow::{Context, ensure};
@@ -55,6 +56,23 @@ impl Site {
             line.split_whitespace().nth(1)?.parse().ok()
         };
         all.filter_map(|process| peak(process.pid)).max().unwrap_or(0)
+    }
+
+    /// Once a logical import waits for its slot, makes the planner expect one row among the link's notes. An `ANALYZE` during their
+    /// insertion leaves such statistics.
+    async fn spoil_statistics_of_notes(&self) -> anyhow::Result<()> {
+        let find = "SELECT oid::regclass FROM pg_class WHERE relname = 'notes' AND relnamespace::regnamespace::text ~ '^pgstead_link_'
+            AND EXISTS (SELECT FROM pg_replication_slots)";
+        let waits = async || match self.source.sql("app", find).await {
+            Ok(notes) if !notes.is_empty() => Ok(notes),
+            other => Err(format!("{other:?}")),
+        };
+        let notes = self.bed.wait_for("the import waits for its slot", LATER, waits).await?;
+        let spoil = format!(
+            "ALTER TABLE {notes} SET (autovacuum_enabled = off);
+             UPDATE pg_class SET reltuples = 1, relpages = 100000 WHERE oid = '{notes}'::regclass"
+        );
+        self.source.sql("app", &spoil).await.map(drop)
     }
 
     async fn promote(&self, options: &[&str]) -> anyhow::Result<()> {
@@ -130,12 +148,28 @@ async fn by_files(tables: u32) -> anyhow::Result<()> {
 async fn by_rows(tables: u32) -> anyhow::Result<()> {
     let site = Site::start(1, tables).await?;
     let options = format!("--members 1 --timeout 120m --postgres 17 --also-database {ICU_DATABASE}");
-    site.run(&format!("cluster import app --logical {options} {}", site.source_options()?)).await?;
+    let import = format!("cluster import app --logical {options} {}", site.source_options()?);
+    let writing = site.source.target("app", "app").connect().await?;
+    writing.batch_execute("BEGIN; SELECT txid_current()").await?;
+    let misleading = async {
+        site.spoil_statistics_of_notes().await?;
+        anyhow::Ok(writing.batch_execute("COMMIT").await?)
+    };
+    tokio::try_join!(site.run(&import), misleading)?;
     site.run("cluster verify app").await?;
     site.promote(&["--timeout", "60m"]).await?;
     site.run("link remove app").await?;
-    site.judge("app", "the logical import").await?;
+    site.judge("app", "the logical import").await
+}
 
+async fn online(tables: u32) -> anyhow::Result<()> {
+    let site = Site::start(1, tables).await?;
+    let options = format!("--members 1 --database app {}", site.source_options()?);
+    site.run(&format!("cluster import app {options}")).await?;
+    site.bed.wait_healthy("app", LATER).await?;
+    site.promote(&["--stop-source", &site.source.stop_command()]).await?;
+    site.run("cluster update app --logical-replication").await?;
+    site.run("cluster restart app").await?;
     site.run(&format!("{UPGRADE} --online --reindex")).await?;
     site.judge("app", "the online upgrade").await
 }
@@ -180,8 +214,13 @@ async fn it_survives_an_import_a_failover_a_fork_a_restore_and_an_upgrade() -> a
 }
 
 #[tokio::test]
-async fn it_survives_a_logical_import_and_an_online_upgrade() -> anyhow::Result<()> {
+async fn it_survives_a_logical_import() -> anyhow::Result<()> {
     by_rows(200).await
+}
+
+#[tokio::test]
+async fn it_survives_an_online_upgrade() -> anyhow::Result<()> {
+    online(200).await
 }
 
 #[tokio::test]
@@ -198,8 +237,14 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long"]
-    async fn twenty_thousand_tables_survive_the_roads_of_rows() -> anyhow::Result<()> {
-        super::by_rows(20_000).await
+    async fn four_thousand_tables_survive_a_logical_import() -> anyhow::Result<()> {
+        super::by_rows(4_000).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn twenty_thousand_tables_survive_an_online_upgrade() -> anyhow::Result<()> {
+        super::online(20_000).await
     }
 
     #[tokio::test]
