@@ -15,14 +15,15 @@ export PATH=$PWD/target/runner/bin:$PATH:/usr/sbin:${CARGO_HOME:-$HOME/.cargo}/b
 
 mkdir -p target
 root=$(realpath target)/debian-$suite
-if [ ! -d "$root/home/user" ]; then
+home=/srv/user
+if [ ! -d "$root$home" ]; then
     step "make a root of $suite"
     rm -rf --one-file-system "$root"
     scripts/debian-root.sh "$suite" "$root" git,make,sudo
     echo 'user ALL=(ALL) NOPASSWD: ALL' | install -m 440 /dev/stdin "$root/etc/sudoers.d/user"
-    chroot "$root" useradd --create-home --shell /bin/bash user
+    chroot "$root" useradd --create-home --home-dir "$home" --shell /bin/bash user
     # As on a host. Postgres' user must reach the programs that a test has built.
-    chmod 755 "$root/home/user"
+    chmod 755 "$root$home"
 fi
 cp -L /etc/resolv.conf "$root/etc/"
 printf '127.0.0.1 localhost %s\n' "$(uname -n)" >"$root/etc/hosts"
@@ -39,9 +40,9 @@ cd "$root"
 pivot_root . mnt
 hash -r
 umount --lazy /mnt
-exec setpriv --reuid user --regid user --init-groups env -i HOME=/home/user USER=user LANG=C.UTF-8 \
+exec setpriv --reuid user --regid user --init-groups env -i HOME="$home" USER=user LANG=C.UTF-8 \
     PATH=/opt/rust/bin:/usr/local/bin:/usr/bin:/bin bash -euo pipefail -c "
-        git init --quiet --initial-branch main ~/pgstead
+        git -c init.defaultBranch=main init --quiet ~/pgstead
         cd ~/pgstead
         git fetch --quiet /opt/pgstead.bundle HEAD
         git reset --quiet --hard FETCH_HEAD

@@ -31,13 +31,7 @@ umask 022
 built_for=$(LC_ALL=C readelf --file-header "$binary" | sed -n 's/^ *Machine:.* //p')
 [ "$built_for" = "$in_header" ] || fail "$binary is built for $built_for, expected $architecture; name its processor with ARCH"
 pgstead() { "${emulator[@]}" "$binary" "$@"; }
-# A build takes the newest functions of the machine's glibc. The packages require what their binary needs.
-glibc=$(getconf GNU_LIBC_VERSION)
-if dpkg --compare-versions "${glibc#* }" le 2.36; then
-    scripts/check-glibc.sh "$binary"
-elif ! scripts/check-glibc.sh "$binary" 2>/dev/null; then
-    echo "package: this machine has $glibc, so its packages may not install on older systems; those of a build on Debian 12 do" >&2
-fi
+scripts/check-glibc.sh "$binary"
 level=${COMPRESSION_LEVEL:-6}
 
 version=$(pgstead --version | cut -d ' ' -f 2 | tr - '~')

@@ -4,7 +4,7 @@
 # Usage: scripts/setup.sh [build] [postgres] [runner] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   runner     cargo-nextest, in target/ unless a recent one is installed, xz, and two English locales; `make test` needs nothing beyond these three parts
+#   runner     cargo-nextest, in target/ unless a recent one is installed, xz, mke2fs, and two English locales; `make test` needs nothing beyond these three parts
 #   test       the runner, and what the other tiers use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
 #              arping; pgBackRest; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
 #              server, an accessibility checker, an OpenID provider, OCI images of this machine's Postgres, and a registry for them
@@ -137,6 +137,8 @@ check_runner() {
     local version name
     # The data of earlier releases is stored with it.
     has xz || packages+=(xz-utils)
+    # For the unit tests of a microVM's disk.
+    has mke2fs || [ -x /usr/sbin/mke2fs ] || [ -x /sbin/mke2fs ] || packages+=(e2fsprogs)
     # Locales of real sites. Postgres finds them only among the machine's own.
     for name in en_US en_GB; do locale -a | grep -x "$name.utf8" >/dev/null || locales+=("$name"); done
     [ -r /usr/share/i18n/locales/en_US ] || packages+=(locales)
