@@ -33,6 +33,20 @@ async fn a_write_goes_to_the_controller_and_its_answer_comes_back() {
     assert_eq!(unknown.problem(), "invalid");
 }
 
+#[test]
+fn no_node_answers_a_change_by_itself() {
+    for route in crate::ROUTES.iter().filter(|route| route.method != "GET") {
+        assert!(route.answerer != crate::routing::Answerer::Local, "{} {}", route.method, route.path);
+    }
+}
+
+#[tokio::test]
+async fn the_progress_of_links_comes_from_the_controller() {
+    let (_first, second) = two_nodes();
+    assert_eq!(get(&router(&second), "/v1/links").await.status, StatusCode::OK);
+    assert_eq!(second.state().forwarded, ["GET /v1/links"]);
+}
+
 #[tokio::test]
 async fn a_controller_that_lacks_a_route_or_a_key_of_this_node_is_named() {
     let second = Fake::new(2);

@@ -130,12 +130,14 @@ impl FollowerCredentials {
         follower: String,
         (certificate_pem, key_pem): (String, Secret),
     ) -> Self {
-        let gateways = ConnectionView::of_owner(record, cluster).read_write;
+        let ConnectionView { read_write: gateways, mut private_hosts, .. } = ConnectionView::of_owner(record, cluster);
+        // A follower may reach only one of the two networks.
+        private_hosts.retain(|host| !gateways.hosts.contains(host));
         let methods = cluster.spec.clients.methods.iter();
         Self {
             follower,
             cluster: cluster.spec.name.clone(),
-            hosts: gateways.hosts,
+            hosts: [gateways.hosts, private_hosts].concat(),
             port: gateways.port,
             ca_pem: cluster.client_bundle(),
             certificate_pem,

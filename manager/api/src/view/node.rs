@@ -15,6 +15,9 @@ pub struct NodeView {
     pub id: NodeId,
     pub name: String,
     pub host: String,
+    /// The address that connection strings name in place of `host`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_address: Option<String>,
     /// The daemon's HTTPS port.
     pub port: u16,
     pub region: String,
@@ -199,6 +202,7 @@ impl NodeView {
             id: node.id,
             name: node.name.clone(),
             host: node.host.clone(),
+            client_address: node.client_address.map(|address| address.to_string()),
             port: node.port,
             region: node.region.clone(),
             zone: node.zone.clone(),

@@ -28,6 +28,14 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
     if args.ca {
         return screen.text(&view.ca_pem);
     }
+    // An edge has only one address, so only the members' hosts count.
+    let is_private = |host: &&String| view.private_hosts.contains(host) && view.direct.hosts.contains(host);
+    for host in view.read_write.hosts.iter().filter(is_private) {
+        screen.warn(&format!(
+            "the node at {host} has no client_address, unlike others, so clients may not reach it. If its node.toml has one, \
+             another node has the same"
+        ))?;
+    }
     let lacks_root = needs_system_cas(&view);
     if lacks_root && args.ca_file.is_some() {
         // The user names the file that has the root.

@@ -149,7 +149,12 @@ pub fn node(view: &NodeView, width: u16) -> String {
         ("node", format!("{} ({})", view.name, view.id)),
         ("state", state(view)),
         ("version", version.to_string()),
-        ("address", authority(&view.host, view.port)),
+        (
+            "address",
+            view.client_address
+                .iter()
+                .fold(authority(&view.host, view.port), |own, other| own + "; for clients " + other),
+        ),
         (
             "place",
             view.labels

@@ -288,10 +288,12 @@ impl NodeConfig {
         if self.host == "0.0.0.0" || self.host == "::" {
             return Err("host must be the one address by which others reach this node, not a wildcard".to_string());
         }
-        if self.client_address.is_some_and(|address| address.is_unspecified() || address.is_multicast()) {
-            return Err(
-                "client_address must be the one address by which clients reach this node, not a wildcard".to_string()
-            );
+        let is_elsewhere = self.host.parse().is_ok_and(|host: IpAddr| !host.is_loopback());
+        let is_useless = |at: &IpAddr| at.is_unspecified() || at.is_multicast() || (at.is_loopback() && is_elsewhere);
+        if let Some(address) = self.client_address.filter(is_useless) {
+            return Err(format!(
+                "client_address = \"{address}\" is a wildcard, multicast or loopback address; expected the one by which clients reach this node"
+            ));
         }
         if !self.data_dir.is_absolute() {
             return Err(format!("data_dir = {:?} must be an absolute path", self.data_dir));
@@ -455,6 +457,17 @@ mod tests {
         assert!(load("listen = '10.0.0.7:7480'\n").unwrap_err().contains("listen"));
         let foreign = load("listen = '192.0.2.7'\n").unwrap().check_can_listen().unwrap_err();
         assert!(foreign.contains("192.0.2.7") && foreign.contains("change `listen`"), "{foreign}");
+    }
+
+    #[test]
+    fn clients_on_other_hosts_must_be_able_to_dial_the_client_address() {
+        let check = |host: &str, address: &str| {
+            NodeConfig { host: host.to_string(), client_address: address.parse().ok(), ..load("").unwrap() }.check()
+        };
+        for address in ["0.0.0.0", "224.0.0.1", "127.0.0.1"] {
+            assert!(check("10.0.1.11", address).unwrap_err().contains(address));
+        }
+        assert_eq!([check("10.0.1.11", "203.0.113.11"), check("127.0.1.1", "127.0.1.2")], [Ok(()), Ok(())]);
     }
 
     #[test]

@@ -43,6 +43,11 @@ async fn clients_use_all_three_public_addresses_and_outlast_the_loss_of_the_firs
         bed.wait_for("psql verifies the public address", SOON, logs_in).await?;
     }
 
+    ensure!(bed.run_command("node show n2").await?.contains(&format!("for clients {}", public(2))));
+    bed.run_command("follower add app far --save @/far").await?;
+    let script = std::fs::read_to_string(bed.folder().join("far/follow.sh"))?;
+    ensure!(script.contains(&format!("host={},{} ", view.read_write.hosts.join(","), view.private_hosts.join(","))));
+    bed.run_command("follower remove app far").await?;
     bed.expect_refusal("cluster update app --server-name none", "--no-server-names").await?;
 
     let writers = bed.writers().await?;
@@ -51,4 +56,20 @@ async fn clients_use_all_three_public_addresses_and_outlast_the_loss_of_the_firs
     bed.all_write_again(&writers, SOON).await?;
     bed.start_daemon(first)?;
     bed.nothing_is_lost(writers).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copied_client_address_is_named_with_the_strings() -> anyhow::Result<()> {
+    let mut bed = Bed::prepared(Setup { nodes: 2, ..Setup::default() }).await?;
+    for node in bed.nodes() {
+        let text = std::fs::read_to_string(node.config())?;
+        std::fs::write(node.config(), format!("client_address = \"127.0.1.2\"\n{text}"))?;
+    }
+    bed.found_and_join().await?;
+    bed.run_command("cluster create app --members 2").await?;
+    let warns = async || match bed.pgstead(&["cluster", "connection", "app"]).await {
+        Ok(said) if said.stderr.matches("has no client_address").count() == 1 => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the strings come with a warning", SOON, warns).await
 }

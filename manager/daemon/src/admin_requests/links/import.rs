@@ -14,6 +14,8 @@ use pgstead_types::{LinkId, WallTime};
 
 /// The schema is restored in one transaction. Postgres' default lock table holds the locks for about this many tables with their indexes.
 const TABLES_PER_64_LOCKS: u64 = 600;
+/// From about this number on, the first copy spends more time on reading the publication than on starting its workers.
+const MANY_TABLES: u64 = 3000;
 
 impl NodeBackend {
     /// Returns the plan, and the command that begins it.
@@ -34,6 +36,7 @@ impl NodeBackend {
         }
         let mut obstacles = self.obstacles_on_hosts(&new, &found);
         obstacles.append(&mut found.obstacles);
+        found.notes.extend(notes_on_version_and_time(&found, new.postgres_major));
         let view = LogicalImportView {
             source: asked.source.to_string(),
             source_postgres: found.major,
@@ -72,6 +75,17 @@ impl NodeBackend {
         };
         new.members.iter().filter_map(|member| lacking(member.node)).collect()
     }
+}
+
+fn notes_on_version_and_time(found: &Survey, major: u16) -> Vec<String> {
+    let (source, tables) = (found.major, found.tables);
+    let version = format!(
+        "the source runs Postgres {source}, and the cluster will run {major}; --postgres chooses another version"
+    );
+    let time = format!(
+        "Postgres reads the list of all {tables} tables for the first copy of each, which can take hours; a physical import does not"
+    );
+    [(source < major).then_some(version), (tables >= MANY_TABLES).then_some(time)].into_iter().flatten().collect()
 }
 
 /// Fills in the source's values where the spec has its defaults, and names the databases in the new cluster.
@@ -117,4 +131,18 @@ fn fitted(mut spec: ClusterSpec, found: &mut Survey) -> ClusterSpec {
         }
     }
     spec
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_major_version_and_a_slow_copy_are_announced() {
+        let notes =
+            |tables, major| notes_on_version_and_time(&Survey { major: 15, tables, ..Survey::default() }, major);
+        assert!(notes(200, 15).is_empty());
+        assert!(notes(200, 18).concat().contains("will run 18"));
+        assert!(notes(20_000, 15).concat().contains("all 20000 tables"));
+    }
 }

@@ -211,8 +211,8 @@ impl NodeBackend {
             }
             None => plan.refuse(format!("{name} cannot test the source's collations"), "upgrade pgstead there"),
         }
-        for collation in verdict.other_collations {
-            let remedy = "use hosts with the source's glibc and ICU, or use --logical";
+        for collation in std::collections::BTreeSet::from_iter(verdict.other_collations) {
+            let remedy = "use hosts with that locale and the source's glibc and ICU; --logical needs only the locale";
             plan.refuse(format!("on {name}, the collation {collation}"), remedy);
         }
         let Some(seen) = view.as_ref().and_then(|view| view.observed.nodes.get(&node)) else { return };
