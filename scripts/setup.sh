@@ -188,7 +188,7 @@ check_images() {
 }
 
 check_vm_tools() {
-    has xz || packages+=(xz-utils)
+    has zstd || packages+=(zstd)
     has mke2fs || [ -x /usr/sbin/mke2fs ] || [ -x /sbin/mke2fs ] || packages+=(e2fsprogs)
     [ -r /usr/share/keyrings/debian-archive-keyring.gpg ] || packages+=(debian-archive-keyring)
 }

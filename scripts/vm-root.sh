@@ -33,7 +33,7 @@ have() { [ "$(cat "$home/made" 2>/dev/null)" = "$made_as" ]; }
 
 if have; then exit 0; fi
 if [ "${1-}" = --have ]; then exit 1; fi
-for tool in apt-get apt-cache dpkg-deb mke2fs xz; do
+for tool in apt-get apt-cache dpkg-deb mke2fs zstd; do
     PATH="$PATH:/usr/sbin:/sbin" command -v "$tool" >/dev/null 2>&1 ||
         fail "this machine has no $tool; the virtual machine can be made on Debian and its kin only"
 done
@@ -163,9 +163,12 @@ cp "$work/kernel/boot/vmlinuz-$version" "$home.new/kernel"
 # For the tests of members in microVMs. An emulated processor takes seconds to unpack a kernel, so it is unpacked here.
 if [ "$architecture" = amd64 ]; then
     cp -a "$modules" "$home.new/modules"
-    xz_at=$(LC_ALL=C grep -abo -P '\xfd7zXZ' "$home.new/kernel" | LC_ALL=C sed -n '1s/:.*//p')
-    xz --decompress --single-stream < <(tail -c "+$((xz_at + 1))" "$home.new/kernel") >"$home.new/vmlinux" ||
-        fail "the kernel of $suite is not packed with xz"
+    # The boot header has the number of setup sectors, and the packed kernel's offset and length. The last 4 bytes are its unpacked size.
+    number() { od --address-radix=n --format="u$2" --skip-bytes="$1" --read-bytes="$2" "$home.new/kernel"; }
+    dd if="$home.new/kernel" of="$work/packed" bs=1M iflag=skip_bytes,count_bytes status=none \
+        skip=$((($(number 0x1f1 1) + 1) * 512 + $(number 0x248 4))) count=$(($(number 0x24c 4) - 4))
+    # Debian 12 packs it with xz, and Debian 13 with zstd. The program zstd reads both.
+    zstd --decompress <"$work/packed" >"$home.new/vmlinux" || fail "the kernel of $suite is packed with neither xz nor zstd"
 fi
 
 size_mb=$(($(du -sm "$work/root" | cut -f 1) + 200))
