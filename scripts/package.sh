@@ -94,7 +94,9 @@ echo /etc/pgstead/node.toml.example | put DEBIAN/conffiles
 
 # dpkg-shlibdeps expects the layout of a source package.
 touch "$stage/debian/control"
-libraries=$(cd "$stage" && DEB_HOST_ARCH=$architecture dpkg-shlibdeps -O "$root/usr/bin/pgstead")
+libraries=$(cd "$stage" && DEB_HOST_ARCH=$architecture dpkg-shlibdeps ${tools:+"-l/usr/${tools%-}/lib"} -O "$root/usr/bin/pgstead")
+# The libraries of a cross compiler have names such as libc6:arm64 and libgcc-s1-arm64-cross. A host with that processor has the plain ones.
+libraries=$(sed -E "s/:$architecture|-$architecture-cross//g" <<<"$libraries")
 sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#shlibs:Depends=}/" \
     -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f 1)/" packaging/debian/control |
     maintainer=$maintainer awk '$0 == "Maintainer: @MAINTAINER@" { $0 = "Maintainer: " ENVIRON["maintainer"] } 1' | put DEBIAN/control
