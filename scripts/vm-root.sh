@@ -172,7 +172,10 @@ if [ "$architecture" = amd64 ]; then
 fi
 
 size_mb=$(($(du -sm "$work/root" | cut -f 1) + 200))
-mke2fs -q -t ext4 -O ^has_journal -m 0 -d "$work/root" -E root_owner=0:0 "$home.new/root.img" "${size_mb}M" ||
+# The files must belong to root in the image. Otherwise `mount`, which is setuid, would run as the user who has unpacked it.
+as_root=()
+[ "$EUID" -eq 0 ] || as_root=(unshare --map-root-user)
+"${as_root[@]}" mke2fs -q -t ext4 -O ^has_journal -m 0 -d "$work/root" -E root_owner=0:0 "$home.new/root.img" "${size_mb}M" ||
     fail "mke2fs could not make the machine's disk"
 echo "$made_as" >"$home.new/made"
 mv "$home.new" "$home"
