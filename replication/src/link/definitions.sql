@@ -31,8 +31,10 @@ UNION ALL SELECT format('sequence %s', seqrelid::regclass), concat(ROW(seqtypid:
 UNION ALL SELECT format('privilege MAINTAIN of %s on %s', %ROLE(grantee)%, oid::regclass), '', NULL FROM c, aclexplode(nullif(relacl, '{}'))
   WHERE privilege_type = 'MAINTAIN' AND grantee <> relowner
 UNION ALL SELECT format('forced row security on %s', oid::regclass), '', NULL FROM c WHERE relforcerowsecurity
+-- Recent minor versions, such as 17.12, give each new column the option pg_attver, with another value on each server.
 UNION ALL SELECT format('column %s %s of %s', attname, format_type(atttypid, atttypmod), attrelid::regclass), concat_ws(' ', attnotnull,
-    attidentity, attgenerated, attstorage, nullif(attstattarget, -1), attoptions, attfdwoptions,
+    attidentity, attgenerated, attstorage, nullif(attstattarget, -1),
+    (SELECT array_agg(item) FROM unnest(attoptions) item WHERE item !~ '^pg_attver='), attfdwoptions,
     nullif(attcompression, ''), -- 14..
     CASE WHEN attcollation NOT IN (0, 100) THEN (pg_identify_object('pg_collation'::regclass, attcollation, 0)).identity END,
     CASE WHEN attacl IS NOT NULL THEN %ACCESS(attacl)% END), a.xmin

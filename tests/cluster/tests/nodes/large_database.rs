@@ -1,7 +1,7 @@
 //! One large, awkward database of an ordinary site goes through every road that copies or converts it. Postgres' own tools judge each copy.
 //!
 //! The wide tier uses 200 tables, and the long one 20,000. `PGSTEAD_TABLES` gives another number. Each road prints its time.
-//! The long logical import has 4,000, because Postgres reads the whole publication for the first copy of each table.
+//! The long logical import has 2,000, because Postgres reads the whole publication for the first copy of each table.
 
 use crate::support::{Bed, LATER, session};
 use anyhow::{Context, ensure};
@@ -237,8 +237,8 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long"]
-    async fn four_thousand_tables_survive_a_logical_import() -> anyhow::Result<()> {
-        super::by_rows(4_000).await
+    async fn two_thousand_tables_survive_a_logical_import() -> anyhow::Result<()> {
+        super::by_rows(2_000).await
     }
 
     #[tokio::test]

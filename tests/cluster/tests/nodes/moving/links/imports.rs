@@ -73,6 +73,9 @@ async fn an_import_without_a_superuser_names_each_obstacle_and_takes_over_with_e
     refused(&bed, "cluster promote app", &["Night Shift", "public.late is missing", "view depot.lost has changed"])
         .await?;
     here.batch_execute(change).await?;
+    // Recent minor versions set this option themselves, to another value on each side.
+    let stamp = "UPDATE pg_attribute SET attoptions = '{pg_attver=1}' WHERE attrelid = 'late'::regclass AND attnum = 1 AND attoptions IS NULL";
+    here.batch_execute(stamp).await?;
     give_passwords(&bed).await?;
     orders.add(imported(&bed).await?);
     let superuser = source.session("app").await?;
