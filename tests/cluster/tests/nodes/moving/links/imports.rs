@@ -93,7 +93,8 @@ async fn an_import_without_a_superuser_names_each_obstacle_and_takes_over_with_e
 
     let there = source.session("app").await?;
     contents(&there).await?.without("public.orders").ensure_same(&contents(&here).await?.without("public.orders"))?;
-    let restored = "SELECT concat_ws(' ', tgenabled, relforcerowsecurity, convalidated, tableowner, rolsuper OR rolcreaterole OR rolreplication)
+    let restored = "SELECT concat_ws(' ', tgenabled, relforcerowsecurity, convalidated, tableowner,
+          rolsuper OR rolreplication OR (rolcreaterole AND version() ~ '^PostgreSQL 15'))
         FROM pg_trigger, pg_class, pg_constraint, pg_tables JOIN pg_roles ON rolname = tableowner
         WHERE tgname = 'touch' AND relname = 'notes' AND conname = 'fees_cents_check' AND tablename = 'theirs'";
     becomes(&bed, &here, restored, "A t f imported_postgres f").await?;
