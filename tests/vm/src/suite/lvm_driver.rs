@@ -10,8 +10,8 @@ use pgstead_volumes::{
     Creation, DiskError, FileSystemKind, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, NewSnapshot, NewVolume,
     PoolProgress, PoolRequest, Refusal, Snapshotted, StrayKind, VolumeError, make_pool, plan_pool,
 };
+use rustix::io::Errno;
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -322,9 +322,11 @@ pub async fn a_volume_whose_pool_was_full_can_be_written_to_again_once_it_has_ro
         };
         // ext4 aborts its journal when the journal reaches an unallocated chunk. xfs waits for space, and would eventually block forever.
         let changes = if kind == FileSystemKind::Ext4 { 2000 } else { 5 };
-        let gave_up = (0..changes).filter_map(|number| write(number).err()).fold(None, |_, error| Some(error.kind()));
-        let expected = (kind == FileSystemKind::Ext4).then_some(ErrorKind::ReadOnlyFilesystem);
-        assert_eq!(gave_up, expected, "{kind:?}");
+        let gave_up = (0..changes).filter_map(|number| write(number).err()).fold(None, |_, error| Some(error));
+        // ext4 then answers with EROFS in Linux 6.1, and with EIO in 6.12.
+        let has_stopped = |error| matches!(Errno::from_io_error(error), Some(Errno::ROFS | Errno::IO));
+        let expected = (kind == FileSystemKind::Ext4).then_some(true);
+        assert_eq!(gave_up.as_ref().map(has_stopped), expected, "{kind:?}: {gave_up:?}");
         if kind == FileSystemKind::Ext4 {
             let opened = bench.driver().open(volume.id).await;
             let Err(VolumeError::Unusable { why, .. }) = opened else { panic!("its pool is full: {opened:?}") };
