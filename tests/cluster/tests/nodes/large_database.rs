@@ -58,8 +58,8 @@ impl Site {
         all.filter_map(|process| peak(process.pid)).max().unwrap_or(0)
     }
 
-    /// Once a logical import waits for its slot, makes the planner expect one row among the link's notes. An `ANALYZE` during their
-    /// insertion leaves such statistics.
+    /// Once a logical import waits for its slot, gives the link as many notes as 20,000 tables have, and makes the planner expect one.
+    /// An `ANALYZE` during their insertion leaves such statistics.
     async fn spoil_statistics_of_notes(&self) -> anyhow::Result<()> {
         let find = "SELECT oid::regclass FROM pg_class WHERE relname = 'notes' AND relnamespace::regnamespace::text ~ '^pgstead_link_'
             AND EXISTS (SELECT FROM pg_replication_slots)";
@@ -70,6 +70,7 @@ impl Site {
         let notes = self.bed.wait_for("the import waits for its slot", LATER, waits).await?;
         let spoil = format!(
             "ALTER TABLE {notes} SET (autovacuum_enabled = off);
+             INSERT INTO {notes} SELECT 'first definition', 'dropped ' || n, '' FROM generate_series(1, 100000) n;
              UPDATE pg_class SET reltuples = 1, relpages = 100000 WHERE oid = '{notes}'::regclass"
         );
         self.source.sql("app", &spoil).await.map(drop)
