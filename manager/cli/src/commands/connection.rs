@@ -32,8 +32,8 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
     let is_private = |host: &&String| view.private_hosts.contains(host) && view.direct.hosts.contains(host);
     for host in view.read_write.hosts.iter().filter(is_private) {
         screen.warn(&format!(
-            "the node at {host} has no client_address, unlike others, so clients may not reach it. If its node.toml has one, \
-             another node has the same"
+            "the node at {host} has no client_address, unlike others, so clients may not reach it; give it one in node.toml \
+             that no other node has, and restart its daemon"
         ))?;
     }
     let lacks_root = needs_system_cas(&view);
