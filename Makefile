@@ -142,7 +142,7 @@ try-reboot: ## Reboot the leader's host under a writer, with systemd in namespac
 	@$(BUILD_DEBUG)
 	@scripts/try-reboot.sh
 
-# These five use a build of the profile dist, or the binary that PGSTEAD_BIN names.
+# `package` and the trials of its files use a build of the profile dist, or the binary that PGSTEAD_BIN names.
 ARCH :=
 .PHONY: package
 package: ## Build the Debian package, the RPM and an archive with the binary into target/package, and their symbols (ARCH=arm64 for Arm)
