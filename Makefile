@@ -236,7 +236,7 @@ BENCH = target/$(BUILD)/bench
 BESIDE ?=
 
 # Rounds of `bench-failover`: each takes about a minute. FAULTS=switchover,node_killed measures only those.
-# The fault node_cut_off runs only if FAULTS names it, and needs root.
+# The fault node_cut_off runs only if FAULTS names it, and needs root. PATIENCE=fast replaces the default wait for a silent host.
 ROUNDS ?= 20
 FAULTS ?=
 

@@ -72,6 +72,13 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
             containers::choose(&mut drill.spec, args.runtime, args.image_file.as_deref())
                 .map_err(|why| refusal(asked, why))?;
             check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
+            let is_silent = drill.has(|action| action == Action::FreezeHost || action.is_cut());
+            if is_silent && drill.patience.is_none() && drill.timing.suspicion_ms.is_none() {
+                say(
+                    &drill,
+                    "warning: it runs with the patience fast; a deployment has 3s unless you chose another. Add `patience = \"3s\"` at the top of the file",
+                );
+            }
             if let Some(why) = containers::why_emulated(&drill.spec) {
                 drill.per_second = EMULATED_PER_SECOND;
                 let is_planned = !drill.has(|action| !matches!(action, Action::Restart | Action::Switchover));

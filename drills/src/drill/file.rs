@@ -32,6 +32,7 @@ struct File {
     witness: Option<Spanned<String>>,
     give_up_after: Option<Spanned<Value>>,
     loss_finding: Option<String>,
+    patience: Option<Spanned<Value>>,
     #[serde(default)]
     line: Vec<Spanned<LineTable>>,
     #[serde(default)]
@@ -136,6 +137,9 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         hosts,
         witness,
         timing: source.timing(&file.timing)?,
+        patience: (file.patience.as_ref())
+            .map(|key| pgstead_api::view::parse_wait(&bare(key.get_ref())).map_err(|why| source.of(key).refuses(why)))
+            .transpose()?,
         spec,
         spec_origin,
         floating_address: through.map(|key| source.of(&key)),

@@ -58,6 +58,8 @@ pub struct Drill {
     /// A machine that cannot delay packets runs the drill without its lines. Set for the library's drills.
     pub lines_are_optional: bool,
     pub timing: TimingConfig,
+    /// `None` if the file has no such key. Such files were written for the patience `fast`, and keep it unless they set `suspicion_ms`.
+    pub patience: Option<pgstead_types::patience::Wait>,
     pub spec: ClusterSpec,
     pub spec_origin: Origin,
     pub clients: usize,

@@ -21,10 +21,12 @@ use anyhow::{Context, anyhow, bail};
 use futures::future::{OptionFuture, join_all};
 use pgstead_api::backups::AddRepository;
 use pgstead_api::client::Profile;
+use pgstead_api::view::PatienceBody;
 use pgstead_api::view::Role;
 use pgstead_proc::{ProcessId, Stat};
 use pgstead_types::majors;
 use pgstead_types::memory::MemorySize;
+use pgstead_types::patience::Wait;
 use pgstead_types::{Bytes, FindingCode, MemberId, Secret, Severity, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -156,6 +158,15 @@ impl Throwaway {
         let Software { postgres_bin, image_file, .. } = software;
         let deployment = self.start_nodes(drill, software, &|_| {}).await?;
         let api = &deployment.api;
+        if let Some(wait) = drill.patience.or(drill.timing.suspicion_ms.is_none().then_some(Wait::FAST)) {
+            // It is fixed, so that a fault does not lengthen the wait for the next one.
+            let body = PatienceBody { wait: wait.to_string(), fixed: true };
+            let chosen = async || api.set_patience(&body).await.map_err(|error| error.to_string());
+            // An older build has no patience, and waits as `fast` does.
+            if drill.patience.is_some() || software.node_binary.is_none() || api.patience().await.is_ok() {
+                wait_for("the patience is chosen", STEP_TIME, chosen).await?;
+            }
+        }
         if let Some((name, archive)) = drill.spec.image.as_ref().zip(image_file) {
             containers::add_image(&self.scratch.binary, &self.profile(), name, archive).await?;
         }

@@ -124,7 +124,8 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     if primary.read_only != full {
         return Next::act(Action::LimitWrites { read_only: full });
     }
-    if brimming && primary.access == ClientAccess::Open {
+    let must_hold = brimming || context.seen.service.is_cut_off;
+    if must_hold && primary.access == ClientAccess::Open {
         return Next::act(Action::HoldClients { by: None });
     }
     let admitted = admitted(context);
@@ -171,7 +172,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     match (context.cluster.is_confirmed() && !context.cluster.sleeps(), primary.access) {
         // A leader that commits without a standby admits clients only while its guard enforces a lease.
         (true, ClientAccess::Holding)
-            if !brimming
+            if !must_hold
                 && context.cluster.aside.is_none()
                 && config.commits_without_standby()
                 && !context.is_alone()
@@ -182,9 +183,9 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
                 format!("{} holds no lease yet: its clients are let in with it", context.member.name),
             )));
         }
-        // While the pool is nearly full or the cluster is kept aside, the leader admits no clients. Its checkpoints and replication slots
+        // While the pool is nearly full, or the leader is cut off or kept aside, it admits no clients. Its checkpoints and replication slots
         // are still handled below.
-        (true, ClientAccess::Holding) if brimming || context.cluster.aside.is_some() => {}
+        (true, ClientAccess::Holding) if must_hold || context.cluster.aside.is_some() => {}
         (true, ClientAccess::Holding) if context.cluster.conversion.as_ref().is_some_and(|it| it.awaits_way_back) => {}
         (true, ClientAccess::Holding) => return Next::act(Action::OpenClients),
         (false, ClientAccess::Open) => return Next::act(Action::HoldClients { by: None }),

@@ -4,9 +4,11 @@
 mod action;
 mod context;
 pub mod copy_source;
+pub mod cut_off;
 mod decide;
 pub mod fair_shares;
 mod following;
+pub mod grants;
 pub mod hand_over;
 mod leader;
 pub mod lease;

@@ -166,6 +166,16 @@ pub enum Commands {
     /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),
+    /// Show or choose how long a leader's host may be silent before the leader is replaced
+    #[command(after_help = "Examples:\n  pgstead patience\n  pgstead patience 30s\n  pgstead patience fast")]
+    Patience {
+        /// Wait this long for all hosts: a time from 1s to 2m, or `fast` for hosts that never pause. The default is 3s
+        #[arg(value_name = "TIME", value_parser = pgstead_api::view::parse_wait)]
+        wait: Option<pgstead_types::patience::Wait>,
+        /// Keep exactly this wait. Otherwise a host's own pauses lengthen the wait for it, up to 6s
+        #[arg(long, requires = "wait")]
+        fixed: bool,
+    },
     /// Pause all clusters: no failover, and no other work that nobody has asked for
     #[command(after_help = "Examples:\n  pgstead pause --for 2h --reason 'core switch'\n  pgstead resume")]
     Pause(PauseArgs),

@@ -31,6 +31,7 @@ mod gateway_keys;
 mod history;
 mod images;
 mod lines;
+mod patience;
 mod pause;
 mod ports;
 mod projects;

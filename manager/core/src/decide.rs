@@ -1,6 +1,7 @@
 //! The controller's entry point, which calls the module for the cluster's situation. One `match` holds the order of a change of
 //! leader: record the epoch, fence by promises, promote, confirm, publish.
 
+use crate::assessments::{losses, patience};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -14,6 +15,7 @@ use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
 /// Makes one decision about a cluster. The same input gives the same plan. If the cluster matches its spec, the plan has no change.
 pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
+    let policy = &patience::policy_for(cluster, observed, policy);
     memory.phase_began(cluster, observed.now);
     memory.sessions.note_step(cluster, observed.now);
     if let Lifecycle::Deleted(deleted) = &cluster.lifecycle {
@@ -33,6 +35,9 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
         .unwrap_or_else(|| situation(cluster, observed, policy, memory));
     plan.findings.extend(overridden_settings::findings(cluster, observed));
     plan.findings.extend(promotion::unconfirmed_epochs(cluster));
+    if plan.findings.iter().all(|finding| finding.code != FindingCode::LeadersLostRepeatedly) {
+        plan.findings.extend(losses::finding(cluster, observed, policy));
+    }
     plan.findings.extend(crate::assessments::checked_wal::findings(cluster, observed));
     let stopped = crate::situations::by_hand::stopped_members(cluster, observed, policy, &plan.findings);
     plan.findings.extend(stopped);

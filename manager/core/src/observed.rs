@@ -2,6 +2,7 @@
 
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
+use pgstead_types::patience::Patience;
 use pgstead_types::record::{ClusterRecord, NodeService, Record};
 use pgstead_types::report::update::{Applied, NeedsWholeReport, ReportUpdate};
 use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, SenderSeen, StandbySeen, Upstream};
@@ -44,6 +45,10 @@ pub struct Observed {
     pub locked_out: BTreeSet<NodeId>,
     /// The primaries that this controller saw stop taking writes. They only go into events.
     pub interruptions: SharedMap<MemberId, Interruption>,
+    /// The record's patience.
+    pub patience: Patience,
+    /// The start and the end of each host's last pause that this controller has seen.
+    pub pauses: SharedMap<NodeId, (Tick, Tick)>,
 }
 
 /// A standby, and the epoch whose leader it could not hear.
@@ -201,6 +206,7 @@ impl Observed {
     pub(crate) fn follow_record(&mut self, before: &Record, record: &Record) {
         self.revision = record.revision;
         self.keepers.clone_from(&record.keepers.chosen);
+        self.patience.clone_from(&record.patience);
         for id in record.nodes.changed_since(&before.nodes) {
             self.places.remove(&id);
             self.places.extend(record.nodes.get(&id).map(|node| (id, node.place())));
@@ -268,7 +274,8 @@ impl Observed {
 
     /// The time by which every lease that the node may have received so far has expired, including those of earlier controllers.
     pub(crate) fn lease_end(&self, node: Option<NodeId>, policy: &Policy) -> Tick {
-        let of_others = self.elected + policy.lease.lease + policy.lease.margin();
+        let longest = self.patience.longest_lease(policy.lease);
+        let of_others = self.elected + longest.lease + longest.margin();
         let own = node.and_then(|node| self.leases.get(&node)).copied().unwrap_or_default();
         of_others.max(own)
     }
@@ -277,6 +284,14 @@ impl Observed {
     pub(crate) fn lease_is_over(&self, cluster: &ClusterRecord, leader: MemberId, policy: &Policy) -> bool {
         let node = cluster.members.get(&leader).map(|member| member.node);
         self.now >= self.lease_end(node, policy)
+    }
+
+    /// When this controller or its predecessor was last in touch with the node. `None` if a stall has voided that, or it never was.
+    pub(crate) fn last_heard(&self, node: NodeId) -> Option<Tick> {
+        match self.nodes.get(&node) {
+            Some(seen) => Some(seen.reported_at).filter(|at| *at >= self.since),
+            None => self.predecessor.filter(|(predecessor, _)| *predecessor == node).map(|(_, heard)| heard),
+        }
     }
 
     /// The result of a recent inquiry about the node. The fixed waits have passed by the time that it expires.

@@ -10,6 +10,9 @@ pub struct Policy {
     /// A node that has not reported for this long counts as silent. It must be at least 1 s, because a busy host pauses for parts of that.
     /// It is close to `wal_receiver_timeout`, after which a standby becomes a witness.
     pub suspicion: Duration,
+    /// How much longer a leader's host may be silent, until an operator has chosen a patience. With `None`, only `suspicion` applies, and
+    /// pauses do not lengthen it. Within a decision it is the wait for that cluster's leader.
+    pub patience: Option<Duration>,
     /// A standby counts as disconnected when its WAL receiver has received nothing for this long. On an idle leader the receiver pings
     /// after 0.8 s, and the report may be 0.5 s old. A value near 1.4 s would make a restart of the leader's daemon look like a dead host.
     /// A higher value costs nothing, because the receiver times out after 1.6 s anyway.
@@ -105,6 +108,7 @@ impl Default for Policy {
     fn default() -> Self {
         Self {
             suspicion: Duration::from_millis(SILENCE_MS_DEFAULT),
+            patience: None,
             witness_silence: Duration::from_millis(2500),
             disconnect_grace: Duration::from_millis(30),
             first_report: Duration::from_millis(400),
@@ -149,6 +153,22 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Extends the timeouts that replace a leader, because a pause of its host looks like each of those faults.
+    pub fn outlasting(self, pause: Duration) -> Self {
+        // Until a paused host is suspected, its pause looks like a cut between the leader and its standbys.
+        let longer = pause.saturating_sub(self.cut_patience);
+        Self {
+            cut_patience: self.cut_patience + longer,
+            // This wait can also end in a failover for a cut.
+            degrade_after: self.degrade_after + longer,
+            hung_patience: self.hung_patience.max(pause),
+            refusal_patience: self.refusal_patience.max(pause),
+            mute_patience: self.mute_patience.max(pause.saturating_sub(Duration::from_millis(SILENCE_MS_DEFAULT))),
+            promotion_deadline: self.promotion_deadline.max(pause),
+            ..self
+        }
+    }
+
     /// Extends a new controller's wait for the first reports, which it must read from all nodes at once: by 4 s for 1,000 nodes.
     pub fn at_size(self, nodes: usize) -> Self {
         let further_nodes = u32::try_from(nodes.saturating_sub(16)).unwrap_or(u32::MAX);

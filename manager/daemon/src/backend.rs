@@ -469,6 +469,7 @@ impl NodeBackend {
         let mut observations = Observations { at: WallTime::now(), ..Observations::default() };
         observations.controller_age_ms =
             u64::try_from(now.since(view.observed.elected).as_millis()).unwrap_or(u64::MAX);
+        observations.suspicion_ms = self.policy.patience.is_none().then_some(self.policy.suspicion.as_millis() as u64);
         let record = self.consensus.record();
         let mut unreached = self.reachability.unreached();
         let mut members = Vec::new();

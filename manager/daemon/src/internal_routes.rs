@@ -5,7 +5,7 @@ use crate::admin_requests::links::on_member;
 use crate::admin_requests::node_backend::{NodeBackend, REMOVE_ORPHAN, REMOVE_SNAPSHOT, SNAPSHOT};
 use crate::admin_requests::sources::promote;
 use crate::admin_requests::{
-    access_tokens, gateway_sessions, leader_changes, lock_out, maintenance, minor_upgrade, objects, prewarm, queries,
+    access_tokens, gateway_sessions, leader_changes, lock_out, maintenance, minor_upgrade, objects, queries,
     runtime_change, sleep,
 };
 use crate::backups::{self, carrier, peer_requests, resumed_copy, table_recovery};
@@ -15,7 +15,7 @@ use crate::error_chain::chain;
 use crate::images::{self, LayerRequest};
 use crate::lease::{REFUSE_ELECTIONS, RefusalQueues};
 use crate::member::settings_check::{CHECK_SETTINGS, CHECK_SOURCE};
-use crate::member::{copy_rate, fetch_delta, fetch_wal, followers, near_copy, own_archive, timeline_start};
+use crate::member::{copy_rate, fetch_delta, fetch_wal, followers, near_copy, own_archive, timeline_start, warm_cache};
 use crate::member_state::latest_reports::Reports;
 use crate::network::address_check::{self, Greeted};
 use crate::network::callers::{self, Caller, forbidden};
@@ -175,7 +175,7 @@ fn among_members(handlers: Handlers<Internal>) -> Handlers<Internal> {
         .on(carrier::MATCH, |node, _, asked| {
             carrier::answer(node.backend.backups.nodes.clone(), node.backend.instances.clone(), asked)
         })
-        .on(prewarm::HOT_BLOCKS, |node, _, (member, known)| async move {
+        .on(warm_cache::HOT_BLOCKS, |node, _, (member, known)| async move {
             let instance = node.backend.instances.get(member).map_err(Declined::unavailable)?;
             instance.hot_blocks(known).await.map_err(Declined::unavailable)
         })

@@ -1,10 +1,10 @@
-//! The blocks that a leader has in its shared buffers, as a warm standby gets them. They hold no user data.
+//! The blocks that a leader has in its shared buffers, as its standbys get them. They hold no user data.
 
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct HotBlocks {
-    /// The number of blocks that the leader has read into its buffers so far. While it stays the same, a new list is not worth its cost.
+    /// The number of blocks that the leader has read into its buffers so far. While it stays about the same, a new list is not worth its cost.
     pub reads: u64,
     /// The most used ranges come first.
     pub ranges: Vec<BlockRange>,

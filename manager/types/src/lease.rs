@@ -63,6 +63,10 @@ pub struct LeaseGrant {
     /// The lease is valid from this revision of the record on. A node with an older record must not use it, because its members may no
     /// longer lead.
     pub revision: u64,
+    /// An earlier revision from which the lease is valid too, because none of the node's leaders has been replaced since. A node whose
+    /// record lags behind a busy controller keeps its lease with it. Older controllers do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_from: Option<u64>,
 }
 
 /// A leader that cannot reach the controller asks a member not to join any election for a limited time.

@@ -20,6 +20,7 @@ pub mod links;
 pub mod majors;
 pub mod network;
 pub mod older_messages;
+pub mod patience;
 pub mod placement;
 pub mod position;
 mod processor;

@@ -1,6 +1,7 @@
 //! The table `[timing]` of a node's configuration and of a drill.
 
 use crate::lease::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, SILENCE_MS_DEFAULT};
+use crate::patience::{Patience, WAIT_DEFAULT};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -19,8 +20,7 @@ pub struct TimingConfig {
     pub raft_heartbeat_ms: u64,
     pub raft_election_ms_min: u64,
     pub raft_election_ms_max: u64,
-    /// A fixed wait for a silent node. The controller's value counts. Without it, the wait for a leader's host follows the recent delays,
-    /// up to 1600 or three heartbeats, whichever is longer.
+    /// A fixed wait for a silent node, in place of the default patience. The controller's value counts, until a patience is chosen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspicion_ms: Option<u64>,
     /// How long primaries may run without an answer from the controller. `pgstead init` records it for the whole deployment.
@@ -46,6 +46,14 @@ impl Default for TimingConfig {
 }
 
 impl TimingConfig {
+    /// The times that apply under the record's patience. An operator's choice replaces `suspicion_ms`.
+    pub fn under(self, patience: &Patience) -> Self {
+        Self { suspicion_ms: self.suspicion_ms.filter(|_| patience.chosen.is_none()), ..self }
+    }
+    /// The patience until an operator has chosen one. `None` if `suspicion_ms` is the whole wait.
+    pub fn default_patience(&self) -> Option<Duration> {
+        self.suspicion_ms.is_none().then_some(WAIT_DEFAULT)
+    }
     pub fn suspicion_ms(&self) -> u64 {
         self.suspicion_ms.unwrap_or_else(|| (3 * self.heartbeat_ms).max(SILENCE_MS_DEFAULT))
     }

@@ -12,7 +12,7 @@ mod server;
 mod tree;
 
 pub use client::{GuardClient, GuardError, GuardLaunch};
-pub use protocol::{ExitSeen, GuardEvent, GuardStatus, StopMode};
+pub use protocol::{ExitSeen, GuardEvent, GuardStatus, LastStop, StopMode};
 pub use server::{GuardOptions, guard_main};
 
 use std::path::{Path, PathBuf};

@@ -215,6 +215,7 @@ methods! {
     Asks checksum_failures() -> Done<u64>;
     Lasts hot_blocks(known: val Option<u64>) -> Done<HotBlocks>;
     Lasts load_blocks(ranges: ref [BlockRange]) -> Done<Bytes>;
+    Lasts recount_tables(database: ref str, after: val u32) -> Done<Recounted>;
     Asks take_false_sender() now -> Option<String>;
     Asks queries() -> Done<QueriesSeen>;
     Asks cancel_query(asked: val CancelAsked) -> Done<CancelOutcome>;

@@ -372,6 +372,7 @@ impl World {
             round_trip_us: None,
             usage,
             version: None,
+            started_at: None,
             software: None,
             dns: None,
             record_form: pgstead_types::record::FORM,

@@ -69,8 +69,10 @@ impl World {
                 if self.session(to) != Some(asked.session) {
                     return;
                 }
-                let held =
-                    HeldLease { end: asked.sent + Duration::from_millis(grant.lease_ms), revision: grant.revision };
+                let held = HeldLease {
+                    end: asked.sent + Duration::from_millis(grant.lease_ms),
+                    revision: grant.valid_from.unwrap_or(grant.revision),
+                };
                 if let Some(daemon) = self.machines[to].daemon.as_mut() {
                     daemon.held.retain(|earlier| earlier.end > asked.sent);
                     daemon.held.push(held);
@@ -116,19 +118,16 @@ impl World {
             // A frozen controller gets the result when it wakes. Another controller may have been elected by then.
             return self.after(Duration::from_millis(20), Event::Confirmed { ticket, confirmed });
         }
-        let (now, lease, term) = (self.own(n), self.policy.lease, self.raft.leads(n));
-        let revision = self.raft.record(n).revision;
+        let (now, record, term) = (self.own(n), self.raft.record(n), self.raft.leads(n));
         let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
             return;
         };
         let Some((_, asked)) = controller.granting.round.take() else { return };
         if confirmed && term == Some(controller.term) {
-            let grant = LeaseGrant { lease_ms: lease.lease.as_millis() as u64, revision };
-            for asked in &asked {
-                controller.agenda.grant(node_id(asked.from), now, lease);
-            }
+            let grants =
+                Vec::from_iter(asked.iter().map(|asked| controller.agenda.grant(&record, node_id(asked.from), now)));
             self.count("leases granted");
-            for asked in asked {
+            for (asked, grant) in asked.into_iter().zip(grants) {
                 self.carry(n, asked.from, Message::Granted { asked, grant });
             }
         }
@@ -217,8 +216,11 @@ impl World {
     pub(crate) fn stop_seen(&self, n: usize, cluster: &ClusterRecord) -> Option<StopSeen> {
         let machine = &self.machines[n];
         let has_stopped = machine.stopped_by_lease && !machine.run.as_ref().is_some_and(|run| run.is_primary());
-        (has_stopped && cluster.leadership.leader() == Some(member_id(n)))
-            .then_some(StopSeen { ago_ms: 0, by_lease: true })
+        (has_stopped && cluster.leadership.leader() == Some(member_id(n))).then_some(StopSeen {
+            ago_ms: 0,
+            by_lease: true,
+            signal: None,
+        })
     }
 
     /// Kills Postgres on a machine that was frozen past the end of its lease. The guard is assumed to wake first.

@@ -32,6 +32,7 @@ pub mod mutant;
 pub mod operator;
 pub mod others;
 pub mod overrides;
+pub mod patience;
 pub mod pending_operations;
 pub mod pool;
 pub mod postgres;

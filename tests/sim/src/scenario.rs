@@ -381,6 +381,11 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.propose(Command::Pause { at, cluster, change: PauseChange::Begin { until, reason: None } });
             Ok(())
         }
+        ["patience", wait] => {
+            let wait = if *wait == "fast" { Duration::ZERO } else { time(wait)? };
+            crate::patience::choose(world, wait);
+            Ok(())
+        }
         ["end", "the", "pause", "of", scope @ ("app" | "all")] => {
             let cluster = world.cluster().filter(|_| *scope == "app").map(|cluster| cluster.id);
             let at = WallTime(world.now.as_millis() as i64);

@@ -98,6 +98,7 @@ pub(crate) fn record() -> ClusterRecord {
         creating: None,
         planned: Default::default(),
         forced: Vec::new(),
+        losses: Vec::new(),
         recovered: None,
         updating: None,
         moving: None,

@@ -22,6 +22,8 @@ pub struct Observations {
     pub at: WallTime,
     /// Time since this node became the controller.
     pub controller_age_ms: u64,
+    /// The key of that name in the controller's `node.toml`.
+    pub suspicion_ms: Option<u64>,
     pub nodes: BTreeMap<NodeId, NodeSeen>,
     pub members: BTreeMap<MemberId, MemberSeen>,
     /// The findings of the controller and of the nodes. The members' findings are in their reports.

@@ -31,6 +31,7 @@ mod lock_outs;
 mod maintenance;
 mod mesh;
 mod minor_upgrade;
+mod patience;
 mod pause;
 mod ports;
 mod profile;

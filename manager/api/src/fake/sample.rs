@@ -255,6 +255,7 @@ pub fn observations(record: &Record) -> Observations {
     let storage = StorageSeen { pool: pool(), others: vec![second], orphans: Vec::new(), snapshots: Vec::new() };
     let members = [with(report(1, primary), slots), with(report(2, standby(0)), copies), report(3, standby(4096))];
     Observations {
+        suspicion_ms: None,
         dns: Default::default(),
         addresses: BTreeMap::new(),
         archives: Vec::new(),

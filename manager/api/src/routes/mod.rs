@@ -47,6 +47,7 @@ mod noted_grants;
 mod noted_reads;
 pub mod objects;
 pub mod operations;
+mod patience;
 pub mod pauses;
 pub mod placement;
 pub mod ports;
@@ -168,6 +169,8 @@ pub static ROUTES: &[Route] = &[
     maintenance::CHECK.with(Viewer, Deployment, Controller, Free, Nothing),
     maintenance::CHECK_DRAIN.with(Viewer, Deployment, Controller, Free, Nothing),
     lines::SHOW.with(Viewer, Deployment, Local, Free, Nothing),
+    patience::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    patience::CHOOSE.with(Admin, Deployment, Controller, Free, Recorded),
     pauses::PAUSE_CLUSTER.with(Operator, Cluster, Controller, Free, Recorded),
     pauses::RESUME_CLUSTER.with(Operator, Cluster, Controller, Free, Recorded),
     pauses::PAUSE_ALL.with(Operator, Deployment, Controller, Free, Recorded),

@@ -36,6 +36,7 @@ mod member;
 mod mesh;
 mod node;
 mod objects;
+mod patience;
 mod pause;
 mod placement;
 mod port_ranges;
@@ -103,6 +104,7 @@ pub use member::{Access, DataState, MemberObserved, MemberState, MemberView, Rol
 pub use mesh::{EnableMesh, MeshNodeView, MeshStage, MeshView, TunnelView};
 pub use node::{MaintenanceView, NodeObserved, NodeServiceView, NodeView, PoolStateView, PoolView};
 pub use objects::{ChangedView, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleView};
+pub use patience::{PatienceBody, PatienceView, PausedHostView, PausesView, parse_wait};
 pub use pause::{PauseBody, PauseView};
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
 pub use port_ranges::{PortRangeView, PortRangesView};

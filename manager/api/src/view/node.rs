@@ -36,6 +36,9 @@ pub struct NodeView {
     /// Present while the host holds the deployment's lock for maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceView>,
+    /// Present if the host has paused in the last five weeks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pauses: Option<super::patience::PausesView>,
     /// Whether this node leads the Raft group, as far as the answering node knows.
     pub controller: bool,
     /// Whether it has a vote in the Raft group. A majority of the voters must answer for anything to be recorded.
@@ -213,6 +216,7 @@ impl NodeView {
             service: node.service.into(),
             locked_out: node.service == NodeService::LockedOut,
             maintenance,
+            pauses: super::patience::PausesView::of(world.record, node.id, pgstead_types::WallTime::now()),
             controller: world.controller == Some(node.id),
             votes: world.raft.voters.contains(&node.id),
             witness: world.record.is_witness(node.id),

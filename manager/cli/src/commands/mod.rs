@@ -37,6 +37,7 @@ mod minor_upgrade;
 pub mod node;
 mod objects;
 mod operation;
+mod patience;
 mod pause;
 mod placement;
 mod ports;
@@ -117,6 +118,10 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Top(args) => top::run(args, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
+        Commands::Patience { wait, fixed } => {
+            let body = wait.map(|wait| pgstead_api::view::PatienceBody { wait: wait.to_string(), fixed: *fixed });
+            patience::run(body, client, screen).await
+        }
         Commands::Pause(args) => pause::pause(None, args, client, screen).await,
         Commands::Resume => pause::resume(None, client, screen).await,
         Commands::Rebalance { dry_run: true, .. } => rebalance::show(client, screen).await.map(drop),

@@ -81,9 +81,10 @@ pub fn nodes_and_edges(all: &[NodeView], edges: &[EdgeView], width: u16) -> Stri
 }
 
 fn nodes(all: &[NodeView], width: u16) -> String {
+    let has_pauses = all.iter().any(|one| one.pauses.is_some());
     let row = |one: &NodeView| {
         let majors: Vec<String> = one.postgres_majors.iter().map(ToString::to_string).collect();
-        vec![
+        let mut cells = vec![
             one.name.clone(),
             state(one),
             authority(&one.host, one.port),
@@ -92,9 +93,13 @@ fn nodes(all: &[NodeView], width: u16) -> String {
             one.members.len().to_string(),
             raft(one).to_string(),
             version(one).to_string(),
-        ]
+        ];
+        cells
+            .extend(has_pauses.then(|| one.pauses.as_ref().map_or_else(|| "-".into(), super::patience::longest_pause)));
+        cells
     };
-    let head = ["node", "state", "address", "zone", "pg", "members", "raft", "version"];
+    let mut head = vec!["node", "state", "address", "zone", "pg", "members", "raft", "version"];
+    head.extend(has_pauses.then_some("longest pause"));
     table(&head, all.iter().map(row).collect(), width)
 }
 

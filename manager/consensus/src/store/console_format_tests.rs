@@ -74,6 +74,19 @@ fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster(
 }
 
 #[test]
+fn the_entries_of_the_patience_keep_their_stored_form() {
+    let pause = json!({ "node": "00000000-0000-0000-0000-000000000001", "began_at": 4, "length_ms": 2500 });
+    for change in [
+        json!({ "change": "choose", "choice": { "wait": 30_000, "fixed": false } }),
+        json!({ "change": "end_earlier_leases", "serial": 2 }),
+        json!({ "change": "note_pauses", "pauses": [pause] }),
+    ] {
+        let stored = json!({ "kind": "patience", "body": { "at": 5, "change": change } });
+        assert_eq!(json!(serde_json::from_value::<Command>(stored.clone()).unwrap()), stored);
+    }
+}
+
+#[test]
 fn the_steps_of_standby_clusters_keep_their_stored_form() {
     let (id, position) = ("00000000-0000-0000-0000-000000000001", json!({ "timeline": 2, "lsn": "0/3000028" }));
     for step in [

@@ -330,6 +330,7 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginOperator { .. } => "begin_operator",
         Command::BeginSites { .. } => "begin_sites",
         Command::Image { .. } => "image",
+        Command::Patience { .. } => "patience",
         Command::Pause { .. } => "pause",
         Command::TableRecovery { .. } => "table_recovery",
         Command::Maintenance { .. } => "maintenance",

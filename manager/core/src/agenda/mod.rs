@@ -2,22 +2,25 @@
 //! deployment, and one turn is short. The daemon adds the clock, Raft and logging.
 
 mod proposals;
+mod replaced_leaders;
 mod timers;
 
 pub use proposals::ProposalEnd;
 
 use crate::assessments::evidence::evidence_for;
+use crate::assessments::patience::has_only_paused;
 use crate::decide::decide;
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence, Silence};
 use crate::plan::Plan;
 use crate::situations::upgrade::decide_upgrade;
 use crate::timeouts::Policy;
-use pgstead_types::lease::LeaseTimes;
+use pgstead_types::lease::LeaseGrant;
 use pgstead_types::record::{CONSOLE, ClusterChange, ClusterRecord, Command, Lifecycle, Record};
 use pgstead_types::report::update::{NeedsWholeReport, ReportUpdate};
 use pgstead_types::{ClusterId, Finding, NodeId, SharedMap, Tick, WallTime};
 use proposals::Proposals;
+use replaced_leaders::ReplacedLeaders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +57,7 @@ pub struct Agenda {
     /// When each node counts as silent, unless it reports before.
     silences: Timers<NodeId>,
     proposals: Proposals,
+    replaced: ReplacedLeaders,
     has_upgrades: bool,
     has_news_for_upgrades: bool,
     tidied_at: Tick,
@@ -84,6 +88,7 @@ impl Agenda {
             reviews: Timers::new(),
             silences: Timers::new(),
             proposals: Proposals::default(),
+            replaced: ReplacedLeaders::default(),
             has_upgrades: false,
             has_news_for_upgrades: false,
             tidied_at: now,
@@ -106,8 +111,15 @@ impl Agenda {
     /// Takes a node's message. Returns false if a newer one is known, or the node is locked out.
     pub fn on_update(&mut self, node: NodeId, update: ReportUpdate, at: Tick) -> Result<bool, NeedsWholeReport> {
         let was_fresh = self.observed.presence(node, &self.policy) == Presence::Fresh;
+        let heard = self.observed.last_heard(node);
         let Some(applied) = self.observed.receive_update(node, update, at)? else { return Ok(false) };
         self.silences.set(node, at + self.policy.suspicion);
+        if let Some(heard) = heard
+            && (at.since(heard) >= self.policy.suspicion || self.observed.found_silent.contains_key(&node))
+            && self.observed.nodes.get(&node).is_some_and(|seen| has_only_paused(seen, at.since(heard)))
+        {
+            self.observed.pauses.insert(node, (heard, at));
+        }
         if self.observed.found_silent.contains_key(&node) {
             self.observed.found_silent.remove(&node);
         }
@@ -183,9 +195,13 @@ impl Agenda {
         self.mark(cluster, now);
     }
 
-    /// See [`Observed::grant`].
-    pub fn grant(&mut self, node: NodeId, at: Tick, lease: LeaseTimes) {
+    /// Notes a lease for the node, and returns it. `at` is the time of the answer, and no turn may have seen a newer record.
+    pub fn grant(&mut self, record: &Arc<Record>, node: NodeId, at: Tick) -> LeaseGrant {
+        self.follow(record);
+        let lease = record.patience.lease(record.base_lease());
         self.observed.grant(node, at, lease);
+        let lease_ms = u64::try_from(lease.lease.as_millis()).unwrap_or(u64::MAX);
+        LeaseGrant { lease_ms, revision: record.revision, valid_from: Some(self.replaced.last_on(node)) }
     }
 
     /// The time of the next turn, unless the record changes before. The caller also takes a few turns a second for the reviews.
@@ -232,8 +248,12 @@ impl Agenda {
         }
         let (before, now) = (std::mem::replace(&mut self.record, record.clone()), self.observed.now);
         self.observed.follow_record(&before, record);
+        self.replaced.follow(&before, record);
         self.has_upgrades = record.running_upgrades().next().is_some();
         record.clusters.changed_since(&before.clusters).for_each(|cluster| self.mark(cluster, now));
+        if record.patience.serial != before.patience.serial {
+            record.clusters.keys().for_each(|cluster| self.mark(*cluster, now));
+        }
         for node in record.nodes.changed_since(&before.nodes) {
             if before.nodes.contains_key(&node) {
                 self.mark_clusters_on(node, now);

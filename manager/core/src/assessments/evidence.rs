@@ -24,7 +24,10 @@ pub fn evidence_for(
             // A leader that was never confirmed has taken no writes. The outage belongs to an earlier epoch.
             let outage =
                 if cluster.is_confirmed() { outage(cluster, observed, leader, *reason) } else { Outage::default() };
-            Some(Evidence { last_report_at: last_report_at(observed, leader.node), outage, ..Evidence::default() })
+            let stop = observed.last(cluster, leader.id).and_then(|report| report.stopped);
+            let signal = stop.and_then(|stop| stop.signal).filter(|_| *reason == EpochReason::PostgresEnded);
+            let last_report_at = last_report_at(observed, leader.node);
+            Some(Evidence { last_report_at, outage, signal, ..Evidence::default() })
         }
         ClusterChange::Choose { .. } => {
             let promises = cluster.members.values().filter_map(|member| {
@@ -67,7 +70,7 @@ pub(crate) fn last_report_at(observed: &Observed, node: NodeId) -> Option<WallTi
     Some(wall_time(observed, observed.nodes.get(&node)?.reported_at))
 }
 
-fn wall_time(observed: &Observed, at: Tick) -> WallTime {
+pub(crate) fn wall_time(observed: &Observed, at: Tick) -> WallTime {
     let age_ms = i64::try_from(observed.now.since(at).as_millis()).unwrap_or(i64::MAX);
     WallTime(observed.wall.0.saturating_sub(age_ms))
 }
@@ -93,7 +96,8 @@ mod tests {
 
     fn lease_expired(ago_ms: u64) -> impl FnOnce(&mut MemberReport) {
         move |report| {
-            (report.postgres, report.stopped) = (PostgresSeen::Starting, Some(StopSeen { ago_ms, by_lease: true }))
+            (report.postgres, report.stopped) =
+                (PostgresSeen::Starting, Some(StopSeen { ago_ms, by_lease: true, signal: None }))
         }
     }
 

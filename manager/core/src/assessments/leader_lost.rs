@@ -1,10 +1,12 @@
 //! Decides whether the leader is lost: its Postgres has exited or hangs, its node is disconnected or silent, or its standbys cannot
 //! reach it. Only an exit that its own node reports needs no standby as a witness.
 
+use super::patience::{self, Proof};
 use super::{leader_isolation, lease, service};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
+use pgstead_types::patience::Wait;
 use pgstead_types::record::{ClusterRecord, EpochReason, MemberRecord};
 use pgstead_types::report::{PostgresSeen, PrimarySeen};
 use pgstead_types::text::counted;
@@ -108,6 +110,15 @@ pub(crate) fn leader_seen<'a>(
                 return LeaderSeen::Unsure {
                     until: None,
                     finding: about(Finding::error(FindingCode::NoWitness, text)),
+                };
+            }
+            let proof = if ends_wait { Proof::Inquiry } else { Proof::Reports };
+            if let Some(until) = patience::awaited_until(observed, policy, member.node, proof) {
+                let wait = Wait::of(policy.patience.unwrap_or_default());
+                let text = format!("the node of leader {name} is silent; it may have paused, and gets {wait}");
+                return LeaderSeen::Unsure {
+                    until: Some(until),
+                    finding: about(Finding::info(FindingCode::LeaderDoubtful, text)),
                 };
             }
             let text = format!(

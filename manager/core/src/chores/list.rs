@@ -2,9 +2,11 @@
 
 use super::round::Decider;
 use super::{autoscaling, certificate_stages, drains, drills, extra_standbys, home_regions, maintenance};
-use super::{minor_upgrades, notices, pauses, promotions, rebalancing, record_format, rollbacks, upgrade_forks};
+use super::{
+    minor_upgrades, notices, patience, pauses, promotions, rebalancing, record_format, rollbacks, upgrade_forks,
+};
 use crate::situations::certificate_stage::has_stages_left;
-use pgstead_types::record::{Chore, FLEET, FORM, Record};
+use pgstead_types::record::{Chore, FLEET, FORM, Record, SITES};
 use pgstead_types::{ClusterId, OperationId};
 
 /// The id of the link, cluster or operation that a chore runs for. It is 0 if the chore runs once for the deployment.
@@ -40,6 +42,7 @@ chores! {
     MinorUpgrades "minor_upgrades",
     NodeKeys "node_keys",
     Notices "notices",
+    Patience "patience",
     Pauses "pauses",
     Promotions "promotions",
     Rebalancing "rebalancing",
@@ -77,6 +80,7 @@ impl ChoreKind {
             Self::LockOuts => once(!record.trust.lock_outs.all.is_empty()),
             Self::Maintenance => once(!record.maintenance.is_unused()),
             Self::MinorUpgrades => each(Chore::MinorUpgrade),
+            Self::Patience => once(record.has_format(SITES)),
             Self::Pauses => once(record.pause.is_some() || record.has_chore(Chore::Pause)),
             Self::Promotions => record.promotions.keys().map(|id| id.as_uuid().as_u128()).collect(),
             Self::RecordFormat => once(!record.has_format(FORM)),
@@ -99,6 +103,7 @@ impl ChoreKind {
             Self::Maintenance => Box::new(maintenance::HostsAway::default()),
             Self::MinorUpgrades => Box::new(minor_upgrades::MinorSteps::of(cluster)),
             Self::Notices => Box::new(notices::Notices::default()),
+            Self::Patience => Box::new(patience::PatienceNotes::default()),
             Self::Pauses => Box::new(pauses::Pauses::default()),
             Self::Promotions => Box::new(promotions::Promoting::of(cluster)),
             Self::Rebalancing => Box::new(rebalancing::Rebalancing::default()),

@@ -12,6 +12,7 @@ mod list;
 mod maintenance;
 mod minor_upgrades;
 mod notices;
+mod patience;
 mod pauses;
 mod promotions;
 mod rebalancing;

@@ -4,16 +4,17 @@
 use super::{never_leads, new_epoch};
 use crate::assessments::needed_leader::{Need, need_of, was_stopped_by_lease};
 use crate::assessments::pause;
-use crate::assessments::{health, lease, promises, zone_survival};
+use crate::assessments::{health, lease, losses, promises, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::quorum::electable;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, EpochReason};
+use pgstead_types::record::{ClusterRecord, EpochReason, LeaderLoss};
 use pgstead_types::spec::OnLeaderCrash;
 use pgstead_types::{Finding, FindingCode, MemberId, Tick};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// A crashed leader is preferred at most this often within `lost_window`. After that, another member is elected.
 pub(super) const RESTARTS_MAX: usize = 2;
@@ -43,20 +44,26 @@ pub(crate) fn after_loss(
         plan.findings.append(&mut findings);
         return plan;
     }
-    if earlier.len() >= policy.lost_max {
+    // The record has the losses under earlier controllers too, from the format version `SITES` on.
+    let recorded = losses::recent(cluster, observed, policy);
+    let lost = earlier.len().max(recorded.len());
+    if lost >= policy.lost_max {
         let text = format!(
             "{} leaders were lost within {} s; look for a common cause",
-            earlier.len() + 1,
+            lost + 1,
             policy.lost_window.as_secs()
         );
         findings.push(Finding::error(FindingCode::LeadersLostRepeatedly, text).on_cluster(cluster.id));
         // After several lost leaders, the next failover is delayed, but only if the leader still runs. If it is down, the delay would be
         // downtime. A successor that has never admitted clients is no better, but only the first such one in a row is left at once.
         let is_first_unconfirmed = !cluster.is_confirmed() && cluster.configs.len() == 2;
-        if let (true, Some((_, last))) = (still_runs(reason) && !is_first_unconfirmed, earlier.last())
-            && now < *last + policy.brake
+        let left = |loss: &&LeaderLoss| u64::try_from(loss.at.plus(policy.brake).0 - observed.wall.0).ok();
+        let by_record = recorded.last().and_then(left).map(|ms| now + Duration::from_millis(ms));
+        if let Some(until) = earlier.last().map(|(_, last)| *last + policy.brake).max(by_record)
+            && still_runs(reason)
+            && !is_first_unconfirmed
+            && now < until
         {
-            let until = *last + policy.brake;
             return Plan { findings, ..Plan::default() }.until(until);
         }
     }

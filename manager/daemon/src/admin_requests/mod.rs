@@ -28,7 +28,6 @@ pub mod new_cluster;
 pub mod node_backend;
 pub mod objects;
 pub mod place_members;
-pub(crate) mod prewarm;
 mod projects;
 pub mod queries;
 mod rebalance;

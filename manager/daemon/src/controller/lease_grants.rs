@@ -2,7 +2,6 @@
 //! request arrived. One round serves all requests that arrived before it began.
 
 use super::state::State;
-use pgstead_types::lease::LeaseGrant;
 use std::time::Duration;
 
 /// A confirmation round fails if the Raft quorum takes longer than this. The waiting nodes then ask for their leases again.
@@ -32,14 +31,11 @@ async fn run_round(state: &State) {
         if term.number != asked_in {
             return;
         }
-        // The node must reach this revision before it uses the lease. The record is read under the lock, so no decision saw a newer one.
+        // The record is read under the lock, so no decision saw a newer one.
         let record = state.consensus.record();
-        let lease = crate::lease::times(&record);
-        let lease_ms = u64::try_from(lease.lease.as_millis()).unwrap_or(u64::MAX);
         for (node, answer) in requests {
             // Note the lease before the answer. If the node has stopped waiting, the controller counts an unused lease, which is safe.
-            term.agenda.grant(node, now, lease);
-            let _ = answer.send(LeaseGrant { lease_ms, revision: record.revision });
+            let _ = answer.send(term.agenda.grant(&record, node, now));
         }
     });
 }

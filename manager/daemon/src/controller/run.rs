@@ -24,7 +24,7 @@ const FINDINGS_LOGGED_MAX: usize = 200;
 /// Starts the controller's task. The task acts only while this node leads Raft.
 pub fn start(
     consensus: Consensus<TokioRuntime>,
-    policy: Policy,
+    (policy, policy_when_chosen): (Policy, Policy),
     peers: &Peers,
     closed: mpsc::UnboundedReceiver<Closed>,
     ended: ExitedDaemons,
@@ -33,8 +33,18 @@ pub fn start(
     let (turn_wanted, lease_wanted) = (Notify::new(), Notify::new());
     let (round_trips, pulses) = (peers.round_trips().clone(), peers.pulses().clone());
     let (term, silence) = (Mutex::new(None), Mutex::new(None));
-    let state =
-        Arc::new(State { consensus, policy, round_trips, pulses, ended, silence, term, turn_wanted, lease_wanted });
+    let state = Arc::new(State {
+        consensus,
+        policy,
+        policy_when_chosen,
+        round_trips,
+        pulses,
+        ended,
+        silence,
+        term,
+        turn_wanted,
+        lease_wanted,
+    });
     let handle = ControllerHandle(state.clone());
     tasks::spawn(async move {
         tokio::select! {

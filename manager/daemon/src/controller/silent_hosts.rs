@@ -1,7 +1,7 @@
 //! Finds a leader's silent host sooner than the fixed wait does (docs/decisions/0154-silent-hosts.md).
 //!
-//! A late Raft heartbeat starts one inquiry, in which this node and the standbys' nodes listen for signs of life. The controller watches
-//! the hosts of leaders in its region. The voters watch the controller while its host has a leader, and replace it first.
+//! When Raft's heartbeats have been missing for the patience, this node and the standbys' nodes listen for signs of life in one inquiry.
+//! The controller watches the hosts of leaders in its region. The voters watch the controller while its host has a leader.
 
 use super::handle::ControllerHandle;
 use super::raft_leader_death::succeed_in_turn;
@@ -13,7 +13,7 @@ use crate::tasks;
 use futures::future::{join, join_all};
 use pgstead_core::{Silence, leader_replaceable_early};
 use pgstead_types::record::{ClusterRecord, Record};
-use pgstead_types::{NodeId, Tick};
+use pgstead_types::{NodeId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -27,7 +27,10 @@ pub async fn run(listener: Listener, controller: ControllerHandle, mut stop: wat
     let mut inquired = BTreeMap::new();
     loop {
         let (now, mut next) = (Tick::now(), None::<Tick>);
-        for (node, allowance) in listener.peers.pulses().allowances() {
+        let (record, wall) = (listener.consensus.record(), WallTime::now());
+        let default = controller.0.policy_under(&record).patience;
+        let patience = |node| record.patience.wait_for(node, default, record.base_lease(), wall);
+        for (node, allowance) in listener.peers.pulses().allowances(patience) {
             // The time has long passed if this process has stalled, or the two nodes no longer exchange heartbeats.
             if now.since(allowance.due) > LATE_MAX || !watches(&listener, node) {
                 continue;
@@ -39,8 +42,9 @@ pub async fn run(listener: Listener, controller: ControllerHandle, mut stop: wat
                 tasks::spawn(inquire(listener.clone(), controller.clone(), node, allowance.window));
             }
         }
+        drop(record);
         let pause = async {
-            match next {
+            match next.filter(|at| at.since(now) <= LOOK_EVERY) {
                 Some(at) => tokio::time::sleep(at.since(Tick::now())).await,
                 None => next_beat(LOOK_EVERY).await,
             }
@@ -115,7 +119,7 @@ async fn inquire(listener: Listener, controller: ControllerHandle, node: NodeId,
     }
     let name = record.nodes.get(&node).map_or("?", |node| node.name.as_str());
     let (took_ms, standbys) = (took.as_millis() as u64, witnesses.len());
-    tracing::warn!(node = %name, took_ms, standbys, "a host has given no sign of life in an inquiry; if it had only paused, set `suspicion_ms` in `[timing]` of each node.toml for a fixed wait");
+    tracing::warn!(node = %name, took_ms, standbys, "a host has given no sign of life in an inquiry; if it had only paused, choose a longer `pgstead patience`");
     controller.note_silence(Silence { node, since, witnesses: witnesses.into_iter().collect() });
     if is_controller {
         succeed_in_turn(consensus, node, peers.round_trips()).await;

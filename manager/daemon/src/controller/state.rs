@@ -9,7 +9,7 @@ use crate::network::round_trips::RoundTrips;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_core::{Agenda, Policy, Silence};
 use pgstead_types::lease::LeaseGrant;
-use pgstead_types::record::Command;
+use pgstead_types::record::{Command, Record};
 use pgstead_types::{ClusterId, Finding, NodeId, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -25,6 +25,8 @@ pub(super) struct State {
     pub consensus: Consensus<TokioRuntime>,
     /// The time limits from `node.toml`, before distance and size are added.
     pub policy: Policy,
+    /// The same without `suspicion_ms`, which a chosen patience replaces.
+    pub policy_when_chosen: Policy,
     pub round_trips: RoundTrips,
     pub pulses: Pulses,
     /// The daemons that this node saw exit before it became the controller.
@@ -82,11 +84,15 @@ impl State {
         Some(result)
     }
 
+    pub fn policy_under(&self, record: &Record) -> Policy {
+        if record.patience.chosen.is_some() { self.policy_when_chosen } else { self.policy }
+    }
+
     fn begin(&self, number: u64, now: Tick) -> Term {
         tracing::info!(node = %self.consensus.node(), "this node is the controller now");
         let mut term = Term {
             number,
-            agenda: Agenda::new(now, self.policy, self.ended.recent(now)),
+            agenda: Agenda::new(now, self.policy_under(&self.consensus.record()), self.ended.recent(now)),
             connections: BTreeMap::new(),
             closed: BTreeMap::new(),
             lease_requests: Vec::new(),
@@ -111,8 +117,8 @@ impl State {
             term.distance = (self.round_trips.longest(now), now);
         }
         let record = self.consensus.record();
-        let mut policy = self.policy.at_distance(term.distance.0).at_size(record.nodes.len());
-        policy.lease = crate::lease::times(&record);
+        let mut policy = self.policy_under(&record).at_distance(term.distance.0).at_size(record.nodes.len());
+        policy.lease = record.base_lease();
         let turn = term.agenda.turn(&record, policy, now, WallTime::now());
         term.proposals.extend(turn.proposals);
         term.appeared.extend(turn.appeared);

@@ -1,11 +1,12 @@
 //! Passes the node's lease to the guard of a leader, which stops Postgres when the lease expires. If the lease is about to expire because
 //! no controller is reachable, asks the other members to refuse elections for a limited time.
 
-use super::{HeldLease, Leases, times};
+use super::Leases;
 use crate::member_state::latest_reports::Reports;
 use crate::network::calls::Call;
 use crate::network::peers::{PeerAddress, Peers};
 use futures::future::join_all;
+use pgstead_agent::grants::HeldLease;
 use pgstead_agent::lease::{Refusals, leads_under_lease, may_forget_lease, refusals_needed, renews_lease};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::AnyInstance;
@@ -95,7 +96,7 @@ impl LeaseKeeper {
         if held.revision <= record.revision && held.end > Tick::now() && counted.is_none_or(|end| end < held.end) {
             self.count(cluster, held.end, alone, logged).await;
         }
-        let times = times(record);
+        let times = record.base_lease();
         let Some(end) = self.instance.lease_end() else { return };
         let now = Tick::now();
         if end.since(now) > times.running_out() {

@@ -6,6 +6,7 @@ use super::checks::{huge_pages::HugePageWatch, limits::LimitWatch};
 use super::periodic::Turn;
 use super::upkeep::own_archive::ArchiveWatch;
 use super::upkeep::{followers::FollowerWatch, replication_slots::SlotWatch, roles_and_databases::ObjectsWatch};
+use super::upkeep::{lost_counters::CounterWatch, warm_cache::CacheWatch};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::ordered_upkeep::RunEnded;
 use pgstead_types::report::limits::LimitsSeen;
@@ -22,6 +23,8 @@ pub struct Background {
     replay: ReplayWatch,
     limits: LimitWatch,
     huge_pages: HugePageWatch,
+    cache: CacheWatch,
+    counters: CounterWatch,
 }
 
 type RunNow = fn(&mut Background, RunEnded);
@@ -32,10 +35,12 @@ const ORDERS: &[(&str, RunNow)] = &[
     ("collations", |all, ended| all.collations.run_now(ended)),
     ("followers", |all, ended| all.followers.run_now(ended)),
     ("huge_pages", |all, ended| all.huge_pages.run_now(ended)),
+    ("lost_counters", |all, ended| all.counters.run_now(ended)),
     ("own_archive", |all, ended| all.archive.run_now(ended)),
     ("replication_slots", |all, ended| all.slots.run_now(ended)),
     ("roles_and_databases", |all, ended| all.objects.run_now(ended)),
     ("settings", |all, ended| all.settings.run_now(ended)),
+    ("warm_cache", |all, ended| all.cache.run_now(ended)),
 ];
 
 pub fn upkeep_names() -> impl Iterator<Item = &'static str> {
@@ -67,6 +72,8 @@ impl Background {
         }
         let (slots, needs_restart) = (self.slots.look(turn, free, notes), self.replay.needs_restart(turn));
         self.collations.look(turn);
+        self.cache.look(turn);
+        self.counters.look(turn);
         let mut findings = self.followers.look(turn);
         findings.extend(self.replay.finding(turn));
         findings.extend(self.archive.look(turn));
@@ -91,6 +98,7 @@ impl Background {
         self.slots.cancel_round();
         if step == Step::StartStandby {
             self.settings.forget();
+            self.cache.forget_cache();
         }
     }
 }

@@ -13,7 +13,8 @@ use crate::pki::node_key::NodeSigner;
 use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::RunAs;
-use pgstead_types::DeploymentId;
+use pgstead_types::record::Record;
+use pgstead_types::{DeploymentId, WallTime};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -50,4 +51,14 @@ pub struct NodeContext {
     pub tried_sources: TriedSources,
     /// `None` unless the daemon takes the orders of tests.
     pub ordered_upkeep: Option<OrderedUpkeep>,
+}
+
+impl NodeContext {
+    /// The longest time for which this host may be silent before the controller replaces its leaders.
+    pub fn silence_allowed(&self, record: &Record) -> Duration {
+        let timing = self.config.timing.under(&record.patience);
+        let (node, lease) = (self.consensus.node(), record.base_lease());
+        let patience = record.patience.wait_for(node, timing.default_patience(), lease, WallTime::now());
+        patience.unwrap_or_default() + Duration::from_millis(timing.suspicion_ms())
+    }
 }

@@ -25,7 +25,7 @@ pub use killpoint::pass_link_state;
 pub use steps::{copy_rate, fetch_delta, fetch_wal, near_copy, timeline_start};
 pub use supervise::supervise;
 pub use task::MemberTask;
-pub use upkeep::{followers, own_archive};
+pub use upkeep::{followers, own_archive, warm_cache};
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 

@@ -28,7 +28,6 @@ impl ServiceProbe {
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut logins, mut flushes) = (LoginWatch::default(), FlushWatch::default());
         let wake = Arc::new(Notify::new());
-        let suspicion = Duration::from_millis(self.context.config.timing.suspicion_ms());
         loop {
             let record = self.context.consensus.record();
             let Some(cluster) = record.clusters.get(&self.cluster).filter(|it| it.held(self.member).is_some()) else {
@@ -38,10 +37,13 @@ impl ServiceProbe {
             match seen.filter(|seen| !matches!(seen.postgres, PostgresSeen::Down { .. } | PostgresSeen::Starting)) {
                 Some(seen) => {
                     let (logins, finding) = logins.look(&self.context, &self.instance, cluster, &seen, &wake).await;
-                    let (flush, trouble) = flushes.look(&self.instance, cluster, &seen, suspicion, &wake);
+                    let pause_max = self.context.silence_allowed(&record);
+                    let (flush, trouble) = flushes.look(&self.instance, cluster, &seen, pause_max, &wake);
                     let flush_us = flush.map(|flush| u64::try_from(flush.as_micros()).unwrap_or(u64::MAX));
-                    self.reports
-                        .put_service(self.member, Service { seen: ServiceSeen { logins, flush_us }, trouble, finding });
+                    self.reports.put_service(
+                        self.member,
+                        Service { seen: ServiceSeen { logins, flush_us, is_cut_off: false }, trouble, finding },
+                    );
                 }
                 None => {
                     logins = LoginWatch::default();

@@ -146,6 +146,7 @@ async fn task(
         watch: Default::default(),
         receiver: Default::default(),
         marks: MarksFile::load(&context.layout.members(), member.id),
+        cut_off: Default::default(),
         background: Background::new(&notes),
         removal: Default::default(),
         last_step: None,

@@ -3,7 +3,8 @@
 
 use super::background::Background;
 use super::checks::{
-    client_rules, false_wal_sender, health_watch, missing_receiver, oversized_report, process_exit, refused_symlinks,
+    client_rules, cut_off, false_wal_sender, health_watch, missing_receiver, oversized_report, process_exit,
+    refused_symlinks,
 };
 use super::context::NodeContext;
 use super::marks_file::MarksFile;
@@ -13,13 +14,14 @@ use super::steps::leader_change_pace::{LOGINS_TIME, LeaderChangePace};
 use super::steps::retry_backoff::RetryBackoff;
 use super::steps::{address_change, keep_abandoned_data};
 use super::upkeep::refused_sessions::RefusedSessions;
-use super::upkeep::{certificates, replication_slots, rest, source_watch, upgrade_watch, volume_growth};
+use super::upkeep::{certificates, replication_slots, rest, source_watch, upgrade_watch, volume_growth, warm_cache};
 use super::{instance_config, is_steady};
 use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus};
-use crate::lease::{self, PendingRefusal, Refusing};
+use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
+use pgstead_agent::cut_off::CutOffWatch;
 use pgstead_agent::wal_watch::needs_replay;
 use pgstead_agent::{Action, Next, decide_while_serving};
 use pgstead_replication::{AnyInstance, GuardEvent};
@@ -40,7 +42,7 @@ const BUSY_PROBE: Duration = Duration::from_millis(20);
 /// that ends, and must report the break in its place.
 const FAR_SILENCE: Duration = Duration::from_secs(1);
 const SILENT_PROBE: Duration = Duration::from_millis(50);
-/// How often the volume and the data of a sleeping member are checked. A wake does not wait for this.
+/// How often the volume and the data of a sleeping or deleted cluster's member are checked. A wake does not wait for this.
 const ASLEEP_PROBE: Duration = Duration::from_secs(5);
 /// How often a leader is probed just after its promotion.
 const PROMOTED_PROBE: Duration = Duration::from_millis(4);
@@ -72,6 +74,7 @@ pub struct MemberTask {
     pub(super) reload_after: Option<Tick>,
     pub(super) refused_sessions: Option<RefusedSessions>,
     pub(super) watch: health_watch::HealthWatch,
+    pub(super) cut_off: CutOffWatch,
     pub(super) receiver: missing_receiver::ReceiverWatch,
     pub(super) certificates: certificates::Certificates,
     pub(super) source: source_watch::SourceWatch,
@@ -282,6 +285,7 @@ impl MemberTask {
         self.marks.look(cluster, &mut seen);
         seen.lost = self.notes.get().lost.filter(|lost| seen.kept.contains(&lost.incarnation));
         seen.service = self.reports.service(self.member);
+        seen.service.is_cut_off = cut_off::look(&mut self.cut_off, &self.context, &self.instance, cluster, &seen);
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));
         if let Err(error) = self.certificates.settle(&self.context, &self.instance, cluster, &seen, wake).await {
@@ -336,7 +340,8 @@ impl MemberTask {
     /// Adds the findings that need no query.
     async fn add_findings(&mut self, cluster: &ClusterRecord, seen: &mut MemberReport) {
         seen.findings.extend(client_rules::finding(&self.instance, cluster, self.member).await);
-        if let Some(member) = cluster.members.get(&self.member) {
+        // A cluster that is kept for an undelete runs nothing to which a limit could apply.
+        if let Some(member) = cluster.members.get(&self.member).filter(|_| cluster.deleted().is_none()) {
             let support = self.context.storage.wal_volume_support(member.volume);
             let no_wal = self.volume.as_ref().and_then(|it| volume_growth::no_wal(&cluster.spec, member, it, support));
             let found = (self.growth.findings(&cluster.spec, member).into_iter().chain(no_wal))
@@ -395,7 +400,7 @@ impl MemberTask {
         let record = self.context.consensus.record();
         let answer = match pgstead_agent::lease::may_refuse(record.clusters.get(&self.cluster), &seen, &ask.request) {
             Err(why) => RefusalAnswer::DoesNot { why },
-            Ok(()) => match Refusing::begin(&mut self.notes, &ask.request, lease::times(&record)) {
+            Ok(()) => match Refusing::begin(&mut self.notes, &ask.request, record.base_lease()) {
                 Ok(refusing) => {
                     self.refusing = Some(refusing);
                     RefusalAnswer::Refuses
@@ -443,7 +448,10 @@ impl MemberTask {
     fn forget_member(&self) -> std::io::Result<()> {
         match pgstead_nofollow::remove_dir_all(&self.instance.config().run_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            _ => self.certificates.remove().and_then(|()| self.marks.remove()).and_then(|()| self.notes.remove()),
+            _ => {
+                crate::host::files::ensure_removed(&warm_cache::file_of(&self.context.layout.members(), self.member))?;
+                self.certificates.remove().and_then(|()| self.marks.remove()).and_then(|()| self.notes.remove())
+            }
         }
     }
 
@@ -451,7 +459,7 @@ impl MemberTask {
         if let Some(wait) = self.backoff.wait(Tick::now()) {
             return wait;
         }
-        if cluster.is_asleep() && !self.observer.is_unsettled() {
+        if (cluster.is_asleep() || cluster.deleted().is_some()) && !self.observer.is_unsettled() {
             return ASLEEP_PROBE;
         }
         if self.pace.awaits_standbys(cluster, self.member, Tick::now()) {
@@ -465,6 +473,7 @@ impl MemberTask {
         let usual = if busy && !is_idle { BUSY_PROBE } else { self.context.config.timing.probe() };
         // The checks that were put off for the clients begin as soon as those have logged in.
         let usual = if self.pace.clients_wait(Tick::now()) { usual.min(LOGINS_TIME) } else { usual };
+        let usual = self.cut_off.due().map_or(usual, |due| usual.min(due.since(Tick::now())));
         self.far_silence(cluster, seen)
             .map_or(usual, |silent| usual.min(FAR_SILENCE.saturating_sub(silent).max(SILENT_PROBE)))
     }

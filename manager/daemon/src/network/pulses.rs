@@ -21,12 +21,13 @@ const SLACK: Duration = Duration::from_millis(20);
 const WINDOW_MIN: Duration = Duration::from_millis(200);
 /// An inquiry lasts this many times the worst recent delay.
 const DELAYS_PER_WINDOW: u32 = 4;
+/// The longest inquiry at the end of a patience, which has outlasted the usual delays already.
+const PATIENT_WINDOW_MAX: Duration = Duration::from_millis(300);
 
-/// Whether the wait for a silent host may follow the measurements. An operator who has set a wait gets exactly that wait.
+/// Whether heartbeats are frequent enough for an inquiry to begin in time.
 pub fn is_measured(timing: &TimingConfig) -> bool {
     let default = TimingConfig::default();
-    timing.suspicion_ms.is_none()
-        && timing.suspicion_ms() == default.suspicion_ms()
+    TimingConfig { suspicion_ms: None, ..*timing }.suspicion_ms() == default.suspicion_ms()
         && timing.raft_heartbeat_ms <= default.raft_heartbeat_ms
         && timing.raft_election_ms_min <= default.raft_election_ms_min
 }
@@ -107,15 +108,20 @@ impl Pulses {
         Some((node, table.nodes.get(&node)?.last))
     }
 
-    /// The nodes whose history justifies a shorter wait than the fixed one.
-    pub fn allowances(&self) -> Vec<(NodeId, Allowance)> {
-        let allowance = |pulse: &Pulse| {
+    /// When to inquire about each node for which `patience` gives a wait. Without patience, only a history justifies an inquiry.
+    pub fn allowances(&self, patience: impl Fn(NodeId) -> Option<Duration>) -> Vec<(NodeId, Allowance)> {
+        let allowance = |node: NodeId, pulse: &Pulse| {
+            let (patience, window) = (patience(node)?, WINDOW_MIN.max(pulse.worst * DELAYS_PER_WINDOW));
+            if !patience.is_zero() {
+                // The pause may have begun a heartbeat after the last one, which the window covers.
+                return Some(Allowance { due: pulse.last + patience, window: window.min(PATIENT_WINDOW_MAX) });
+            }
             let has_history = pulse.last.since(pulse.since?) >= HISTORY_MIN;
-            let (late, window) =
-                (heartbeat() + SLACK + pulse.worst / 2, WINDOW_MIN.max(pulse.worst * DELAYS_PER_WINDOW));
+            let late = heartbeat() + SLACK + pulse.worst / 2;
             (has_history && late + window < SILENCE_MAX).then(|| Allowance { due: pulse.last + late, window })
         };
-        self.table().nodes.iter().filter_map(|(node, pulse)| Some((*node, allowance(pulse)?))).collect()
+        let nodes = self.table().nodes.clone();
+        nodes.iter().filter_map(|(node, pulse)| Some((*node, allowance(*node, pulse)?))).collect()
     }
 }
 
@@ -129,7 +135,10 @@ mod tests {
             *now = *now + Duration::from_millis(gap_ms);
             pulses.note(NodeId::from_u128(1), *now);
         }
-        pulses.allowances().first().map(|(_, allowance)| (allowance.due.since(*now) + allowance.window).as_millis())
+        pulses
+            .allowances(|_| Some(Duration::ZERO))
+            .first()
+            .map(|(_, allowance)| (allowance.due.since(*now) + allowance.window).as_millis())
     }
 
     #[test]
@@ -153,10 +162,18 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_an_operator_has_set_is_fixed() {
+    fn with_patience_the_inquiry_comes_at_its_end_and_needs_no_history() {
+        let (pulses, node) = (Pulses::default(), NodeId::from_u128(1));
+        pulses.note(node, Tick::from_millis(500));
+        let allowance = Allowance { due: Tick::from_millis(3500), window: WINDOW_MIN };
+        assert_eq!(pulses.allowances(|_| Some(Duration::from_secs(3))), [(node, allowance)]);
+        assert_eq!(pulses.allowances(|_| None), [], "`suspicion_ms` is exactly the wait");
+    }
+
+    #[test]
+    fn rarer_heartbeats_leave_only_the_fixed_wait() {
         let default = TimingConfig::default();
         assert!(is_measured(&default));
-        assert!(!is_measured(&TimingConfig { suspicion_ms: Some(SILENCE_MS_DEFAULT), ..default }));
         assert!(!is_measured(&TimingConfig { heartbeat_ms: 2000, ..default }));
         assert!(!is_measured(&TimingConfig { raft_election_ms_min: 800, ..default }));
     }

@@ -50,6 +50,7 @@ use crate::workers::pass_requests;
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::lease::LeaseTimes;
+use pgstead_types::timing::TimingConfig;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -87,9 +88,10 @@ pub fn start_controller(
     let record = consensus.record();
     // A node that has just joined has no record yet, but its own file may name the lease.
     let own = LeaseTimes::of_ms(host.config.timing.lease_ms);
-    waits::announce(&host.config.timing, record.deployment.as_ref().map_or(own, |_| crate::lease::times(&record)));
-    let policy = waits::policy(&host.config.timing);
-    let handle = controller::start(consensus.clone(), policy, peers, reports_closed, exited, stop.clone());
+    waits::announce(&host.config.timing, record.deployment.as_ref().map_or(own, |_| record.base_lease()));
+    let timing = host.config.timing;
+    let policies = (waits::policy(&timing), waits::policy(&TimingConfig { suspicion_ms: None, ..timing }));
+    let handle = controller::start(consensus.clone(), policies, peers, reports_closed, exited, stop.clone());
     (handle, server::CloseListeners { reports, raft })
 }
 
@@ -296,7 +298,6 @@ impl<'a> Services<'a> {
         if let Some((socket, upkeep)) = test_orders::socket().zip(self.ordered_upkeep.clone()) {
             tasks::spawn(TestOrders { chores, upkeep, reports: self.reports.clone() }.serve(socket));
         }
-        tasks::spawn(backend.clone().run_prewarm(stop.clone()));
         tasks::spawn(backend.clone().run_wakes(stop.clone()));
         tasks::spawn(backend.keep_postgres_copies(stop.clone()));
         tasks::spawn(backups::supervise(self.backups.clone(), stop.clone()));
@@ -396,6 +397,7 @@ impl<'a> Services<'a> {
             gateway: self.gateway,
             storage: self.storage,
             timing: self.host.config.timing,
+            started_at: pgstead_types::WallTime::now(),
             software: self.software,
             images: self.images,
             usage: self.usage,

@@ -23,21 +23,13 @@ pub fn policy(timing: &TimingConfig) -> Policy {
 
 fn configured(timing: &TimingConfig) -> Policy {
     let (default, suspicion) = (Policy::default(), Duration::from_millis(timing.suspicion_ms()));
-    // A paused host's last report counts until it is suspected. Until then the pause looks like a cut between the leader and its standbys.
-    let longer = suspicion.saturating_sub(default.cut_patience);
     Policy {
         suspicion,
-        cut_patience: default.cut_patience + longer,
-        // This wait can also end in a failover for a cut.
-        degrade_after: default.degrade_after + longer,
-        hung_patience: default.hung_patience.max(suspicion),
-        refusal_patience: default.refusal_patience.max(suspicion),
-        mute_patience: suspicion.saturating_sub(default.suspicion),
-        promotion_deadline: default.promotion_deadline.max(suspicion),
+        patience: timing.default_patience(),
         // The paused host may have been the controller's. Its successor then has no report of it.
         first_report: timing.suspicion_ms.map_or(default.first_report, Duration::from_millis),
         home_after: timing.home_after(),
-        ..default
+        ..default.outlasting(suspicion)
     }
 }
 
@@ -46,7 +38,7 @@ pub fn announce(timing: &TimingConfig, lease: LeaseTimes) {
     let Some(suspicion_ms) = timing.suspicion_ms else { return };
     tracing::info!(
         suspicion_ms,
-        "this wait for a silent host counts only while this node is the controller; give every node the same"
+        "this wait for a silent host counts only while this node is the controller, and until `pgstead patience` sets one for all"
     );
     if let Some(warning) = lease_warning(suspicion_ms, lease) {
         tracing::warn!("{warning}");
@@ -57,8 +49,8 @@ fn lease_warning(suspicion_ms: u64, lease: LeaseTimes) -> Option<String> {
     let left = lease.lease.saturating_sub(lease.renew_after());
     (Duration::from_millis(suspicion_ms) > left).then(|| {
         format!(
-            "suspicion_ms is {suspicion_ms}, but a pause of over {} ms can end a leader's lease, which stops its Postgres. Only \
-             `pgstead init` sets lease_ms",
+            "suspicion_ms is {suspicion_ms}, but a pause of over {} ms can end a leader's lease, which stops its Postgres. Use \
+             `pgstead patience` instead, which lengthens the lease too",
             left.as_millis()
         )
     })
@@ -82,8 +74,9 @@ mod tests {
     }
 
     #[test]
-    fn the_default_timing_changes_no_wait() {
-        assert_eq!(format!("{:?}", configured(&TimingConfig::default())), format!("{:?}", Policy::default()));
+    fn the_default_timing_adds_only_the_patience() {
+        let expected = Policy { patience: Some(Duration::from_secs(3)), ..Policy::default() };
+        assert_eq!(format!("{:?}", configured(&TimingConfig::default())), format!("{expected:?}"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::stream::{ReportStream, Unanswered};
 use crate::controller::{ControllerHandle, GRANT_TIME_MAX};
-use crate::lease::{HeldLease, Leases};
+use crate::lease::Leases;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use crate::network::report_lines::Answer;
@@ -80,7 +80,7 @@ impl Delivery {
     pub async fn send(self: &Arc<Self>, report: NodeReport, leader: NodeId, record: &Record) -> bool {
         let sent = Tick::now();
         let wants_lease = asks_for_lease(record, &report);
-        let asks = || wants_lease && self.leases.is_due(sent, crate::lease::times(record));
+        let asks = || wants_lease && self.leases.is_due(sent, record.base_lease());
         let this = self.clone();
         if leader == report.node {
             let update = self.encode(report, record, sent);
@@ -224,10 +224,7 @@ impl Delivery {
     /// Stores the controller's answer to a lease request. A granted lease runs from the time at which the report was sent.
     fn take(&self, sent: Tick, grant: Option<LeaseGrant>) {
         match grant {
-            Some(grant) => {
-                let end = sent + Duration::from_millis(grant.lease_ms);
-                self.leases.granted(HeldLease { end, revision: grant.revision });
-            }
+            Some(grant) => self.leases.granted(grant, sent),
             None => self.leases.was_not_granted(),
         }
     }

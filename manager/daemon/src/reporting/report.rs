@@ -47,6 +47,7 @@ pub struct Reporter {
     pub timing: TimingConfig,
     /// A random number that identifies this run of the daemon.
     pub session: u64,
+    pub started_at: pgstead_types::WallTime,
     pub leases: Leases,
     pub instances: Instances,
     pub reachability: Reachability,
@@ -175,6 +176,7 @@ impl Reporter {
             round_trip_us: round_trip.and_then(|took| u64::try_from(took.as_micros()).ok()),
             usage: Some(self.usage.for_report()),
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
+            started_at: Some(self.started_at),
             software: self.software.latest(),
             addresses: self.gateway.addresses(&record.network),
             backups,

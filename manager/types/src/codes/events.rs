@@ -13,6 +13,8 @@ words! {
         FailoverForced = "failover_forced",
         FailoverCancelled = "failover_cancelled",
         DataRetired = "data_retired",
+        FalseAlarm = "false_alarm",
+        PatienceChanged = "patience_changed",
 
         // Pauses
         Paused = "paused",

@@ -235,6 +235,11 @@ pub enum Command {
     BeginSites {
         at: WallTime,
     },
+    /// Needs the format version [`super::SITES`].
+    Patience {
+        at: WallTime,
+        change: crate::patience::PatienceChange,
+    },
     /// Begins or ends the pause of a cluster, or of the deployment if there is no `cluster`.
     Pause {
         at: WallTime,

@@ -38,6 +38,7 @@ pub use state::leadership::{
     EpochConfig, EpochReason, ForcedEpoch, ForcedLoss, HistoryEntry, Leadership, LogFetch, PossibleLoss, Recovered,
     SetChange, SyncSet,
 };
+pub use state::losses::LeaderLoss;
 pub use state::maintenance::{Maintenance, MaintenanceLock, MaintenanceStep};
 pub use state::member::{Departed, MemberRecord, Moving, Standing};
 pub use state::minor_version;
@@ -163,6 +164,8 @@ pub struct Record {
     pub pause: Option<Pause>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<WitnessRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub patience: crate::patience::Patience,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -188,6 +191,7 @@ pub struct Deployment {
     pub more_ports: Vec<crate::network::ports::PortRange>,
     /// How long a node may run primaries after its last answered report, in milliseconds.
     /// All controllers use the same value, because a new controller must wait out the leases that its predecessors granted.
+    /// A long patience lengthens the grants.
     #[serde(default = "lease_ms")]
     pub lease_ms: u64,
 }
@@ -291,6 +295,10 @@ impl Record {
         let deployment = self.deployment.as_ref()?;
         let current = Authority { cert_pem: &deployment.ca_cert_pem, key_pem: &deployment.ca_key_pem };
         Some(Authorities { current, rotation: self.trust.rotation.as_ref() })
+    }
+    /// The deployment's lease, before a long patience lengthens it.
+    pub fn base_lease(&self) -> crate::lease::LeaseTimes {
+        self.deployment.as_ref().map_or_else(Default::default, |held| crate::lease::LeaseTimes::of_ms(held.lease_ms))
     }
     /// The sum of the reservations of the members on `node`.
     pub fn reserved_on(&self, node: NodeId) -> crate::resources::Reservation {

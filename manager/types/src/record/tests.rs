@@ -18,6 +18,7 @@ mod host_rules;
 mod index;
 mod lock_out;
 mod node_keys;
+mod patience;
 mod pause;
 mod ports;
 mod projects;

@@ -61,6 +61,9 @@ pub struct NodeReport {
     /// The daemon's version. Older daemons do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The start of the daemon, by the clock in `trust`. It tells a host that has paused from one that has restarted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<crate::WallTime>,
     /// The host's Postgres extensions, libraries and locales. `None` if they have not changed since the last report.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::software::shared")]
     pub software: Option<Arc<SoftwareSeen>>,
@@ -208,6 +211,9 @@ pub struct StopSeen {
     pub ago_ms: u64,
     /// Whether the guard killed the postmaster because its lease had expired.
     pub by_lease: bool,
+    /// The signal that ended the postmaster, or the child after whose death it exits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<u8>,
 }
 
 /// A member's agreement, stored on disk, to join no election of an epoch newer than `epoch` for a limited time.

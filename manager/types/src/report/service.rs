@@ -27,6 +27,9 @@ pub struct ServiceSeen {
     /// The usual time to flush one block on the file system of the WAL, or the age of a flush that has not returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flush_us: Option<u64>,
+    /// The member is a leader that hears neither a controller nor its standbys, and may have been replaced. It admits no clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut_off: bool,
 }
 
 /// The result of the superuser's login to the cluster's database.

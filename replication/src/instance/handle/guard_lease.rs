@@ -1,11 +1,18 @@
 //! Passes a leader's lease to its guard, which kills Postgres when the lease expires.
 
-use crate::guard::{GuardError, GuardStatus};
+use crate::guard::{GuardError, GuardPaths, GuardStatus, LastStop};
 use crate::instance::{Instance, InstanceError};
+use crate::run::read_last;
 use pgstead_types::Tick;
 use pgstead_types::report::{PostgresSeen, StopSeen};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The end of the server log in which a crash is looked for. The postmaster logs it before it ends the other sessions.
+const SEARCHED_BYTES: u64 = 64 << 10;
+/// An older exit may be that of an earlier postmaster.
+const EXIT_IS_RECENT: Duration = Duration::from_secs(10);
 
 /// Whether the guard enforces the lease that it was given.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,14 +73,41 @@ impl Instance {
             PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Standby(_) => false,
         };
         let inherited = *self.inherited_stop.lock().unwrap_or_else(PoisonError::into_inner);
-        let stop = status.last_stop.or(inherited).filter(|_| !may_be_primary)?;
+        if may_be_primary {
+            return None;
+        }
+        let of_child = crash_signal(&read_last(&GuardPaths::under(&self.config().run_dir).server_log, SEARCHED_BYTES));
+        // After the crash of a child, the postmaster refuses logins for a moment before it exits.
+        let exits_now = of_child.map(|_| LastStop { at_boottime_ns: Tick::now().as_nanos(), by_lease: false });
+        let stop = status.last_stop.or(inherited).or(exits_now)?;
         let ago = Tick::now().since(Tick::from_nanos(stop.at_boottime_ns));
-        Some(StopSeen { ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX), by_lease: stop.by_lease })
+        let own = status.last_exit.filter(|_| !stop.by_lease && ago < EXIT_IS_RECENT).and_then(|exit| exit.signal);
+        let signal = of_child.or(own.and_then(|signal| u8::try_from(signal).ok()));
+        Some(StopSeen { ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX), by_lease: stop.by_lease, signal })
     }
 
     pub(crate) fn note_guard_status(&self, status: Option<&GuardStatus>) {
         let end = status.and_then(|status| status.lease_end_boottime_ns).unwrap_or(0);
         self.lease.store(end, Ordering::Relaxed);
         *self.last_status.lock().unwrap_or_else(PoisonError::into_inner) = status.cloned();
+    }
+}
+
+/// The signal that has killed a child of the postmaster since its last promotion. Only the server log has it, and only in English.
+fn crash_signal(log: &str) -> Option<u8> {
+    let since_promotion = log.rsplit("database system is ready to accept connections").next()?;
+    let (_, rest) = since_promotion.split_once(") was terminated by signal ")?;
+    rest.split(':').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_crash_since_the_last_promotion_counts() {
+        let crash = "LOG:  server process (PID 7) was terminated by signal 9: Killed\nLOG:  shutting down\n";
+        assert_eq!(crash_signal(crash), Some(9));
+        assert_eq!(crash_signal(&format!("{crash}LOG:  database system is ready to accept connections\n")), None);
     }
 }

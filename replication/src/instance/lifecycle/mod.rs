@@ -3,6 +3,7 @@
 pub mod cut_upstream;
 pub mod follow_upstream;
 pub mod initdb;
+pub mod lost_counters;
 pub mod promote;
 pub mod relay;
 mod shared_buffers;

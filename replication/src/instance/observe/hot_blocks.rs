@@ -1,4 +1,4 @@
-//! Lists the blocks in a primary's shared buffers, and reads the same blocks on a standby.
+//! Lists the blocks in a primary's shared buffers, and reads the same blocks on a standby or after a restart.
 //!
 //! `pg_prewarm` would need its extension in each of the user's databases. So the standby reads its data files instead, which fills the
 //! kernel's cache. Postgres does the reading, so the member's limits of memory and I/O apply.
@@ -12,7 +12,9 @@ use std::time::Duration;
 /// The time limit for listing all buffers, or for reading one batch.
 const TIME_MAX: Duration = Duration::from_secs(30);
 /// A batch is at most 32 MB. Its statement must be short, because its snapshot can hold up replay.
-const RANGES_PER_BATCH: usize = 32;
+pub const RANGES_PER_BATCH: usize = 32;
+/// Fewer reads change too little of the buffers for a new list. They are 16 MB, which is more than an idle Postgres ever reads.
+const READS_MIN: u64 = 2048;
 
 /// The function of `pg_buffercache` exists only inside this transaction. Each range lies within one megabyte of a main fork in the default
 /// tablespace. The ranges end at twice `shared_buffers`, which fits beside the standby's own buffers, and at 16 GB.
@@ -27,12 +29,12 @@ const HOT_RANGES: &str = "BEGIN; SET LOCAL statement_timeout = '30s'; \
     ROLLBACK";
 
 impl Instance {
-    /// Lists the primary's hot blocks. That writes a little WAL, so the list is empty if the count of reads is still `known`.
+    /// Lists the primary's hot blocks. That writes a little WAL, so the list is empty while the count of reads is near `known`.
     pub async fn hot_blocks(&self, known: Option<u64>) -> Result<HotBlocks, InstanceError> {
         let sql = Sql::connect(&self.config()).await?;
         let reads = sql.value("count the blocks read", "SELECT sum(blks_read) FROM pg_stat_database").await?;
         let reads: u64 = reads.and_then(|text| text.parse().ok()).unwrap_or(0);
-        if known == Some(reads) {
+        if let Some(reads) = known.filter(|known| known.abs_diff(reads) < READS_MIN) {
             return Ok(HotBlocks { reads, ranges: Vec::new() });
         }
         let rows = sql.values_within("list the shared buffers", HOT_RANGES, TIME_MAX).await?;

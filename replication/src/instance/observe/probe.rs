@@ -283,10 +283,17 @@ fn surplus(senders: &[SenderRow], room: usize) -> Vec<i32> {
 }
 
 impl Instance {
+    /// When a probe of this primary first saw the last reply of each standby.
+    pub fn standby_replies(&self) -> std::collections::BTreeMap<Incarnation, Tick> {
+        self.replies.lock().unwrap_or_else(std::sync::PoisonError::into_inner).of_standbys().clone()
+    }
+
     /// The sender of a far standby outlasts a break, but must not count as streaming for longer than any other.
     fn mark_silent_senders(&self, senders: &mut [SenderRow]) {
         let replies = senders.iter().map(|sender| (sender.pid, sender.replied.clone()));
-        let silent = self.replies.lock().unwrap_or_else(std::sync::PoisonError::into_inner).note(replies, Tick::now());
+        let (mut known, now) = (self.replies.lock().unwrap_or_else(std::sync::PoisonError::into_inner), Tick::now());
+        let silent = known.note(replies, now);
+        known.note_standbys(senders.iter().filter_map(|sender| Some((sender.pid, sender.name.parse().ok()?))), now);
         for sender in senders.iter_mut().filter(|it| silent.contains(&it.pid) && it.name.parse::<Incarnation>().is_ok())
         {
             sender.streaming = Some(false);

@@ -51,6 +51,11 @@ pub fn main() -> anyhow::Result<()> {
 async fn start(binary: &Path, lab: Option<Arc<Lab>>) -> anyhow::Result<Testbed> {
     let bed = Testbed::start_of(binary, Setup { nodes: 3, lab, ..Setup::default() }).await?;
     bed.create_cluster(&ClusterSpec::named(CLUSTER)).await?;
+    // It is fixed, so that one round does not lengthen the wait for the next. An older build has no patience.
+    if bed.client()?.patience().await.is_ok() {
+        let wait = std::env::var("PATIENCE").ok().filter(|text| !text.is_empty()).unwrap_or("3s".into());
+        bed.pgstead(&["patience", &wait, "--fixed"]).await?.output()?;
+    }
     Ok(bed)
 }
 

@@ -1,7 +1,9 @@
-//! `make bench-scale` measures the controller of a large deployment, the cost at rest, a wake from sleep, and a warm standby.
+//! `make bench-scale` measures the controller of a large deployment, the cost at rest, a wake from sleep, a warm standby, and the
+//! cache of a new leader.
 //!
 //! `PARTS` names some of the parts, and `ROUNDS` repeats their measurements. `NODES` lists the sizes of the large deployments.
 
+mod cache;
 mod fleet;
 mod idle;
 mod idle_patroni;
@@ -11,7 +13,7 @@ mod warm;
 use crate::figures;
 use anyhow::{Context, bail};
 
-const PARTS: &str = "fleet,idle,wake,warm";
+const PARTS: &str = "fleet,idle,wake,warm,cache";
 const NODES: &str = "100,1000";
 
 #[tokio::main]
@@ -32,6 +34,7 @@ pub async fn main() -> anyhow::Result<()> {
             "idle" => idle::measure(rounds).await?,
             "wake" => wake::measure(rounds).await?,
             "warm" => warm::measure(rounds).await?,
+            "cache" => cache::measure(rounds).await?,
             unknown => bail!("PARTS names {unknown:?}; known are {PARTS}"),
         }
     }

@@ -10,6 +10,7 @@ use super::report_stream::ReportStream;
 use super::world::World;
 use anyhow::{Context, ensure};
 use http_body_util::BodyExt;
+use pgstead_agent::grants::Grants;
 use pgstead_agent::lease::leads_under_lease;
 use pgstead_types::lease::{LeaseGrant, LeaseTimes};
 use pgstead_types::record::excerpt::{self, ControllerSeen, FrameKind, FrameReader, OwnChange, Subscription};
@@ -61,8 +62,7 @@ struct State {
     encoder: ReportEncoder,
     sequence: u64,
     lease_end: Option<Tick>,
-    /// The ends of the granted leases that do not apply yet, and the revisions from which they do.
-    granted: Vec<(Tick, u64)>,
+    granted: Grants,
     lease_asked_at: Option<Tick>,
     written_at: Tick,
     written_bytes: u64,
@@ -123,9 +123,8 @@ impl State {
         if self.lease_end.take_if(|end| *end <= now).is_some() {
             lock(world).counts.ended_leases += 1;
         }
-        let usable = self.granted.iter().filter(|(_, revision)| *revision <= self.record.revision);
-        self.lease_end = self.lease_end.max(usable.map(|(end, _)| *end).filter(|end| *end > now).max());
-        self.granted.retain(|(end, revision)| *end > now && *revision > self.record.revision);
+        let usable = self.granted.usable_at(self.record.revision).end;
+        self.lease_end = self.lease_end.max(Some(usable).filter(|end| *end > now));
         if had_lease != self.lease_end.is_some() {
             self.calm_until = None;
         }
@@ -344,7 +343,7 @@ impl Daemon {
         lock(&self.world).heard_in.insert(self.index, (message.term, Tick::now()));
         if message.asks_for_lease {
             let grant = grant.context("no lease is granted")?;
-            state.granted.push((message.made_at + Duration::from_millis(grant.lease_ms), grant.revision));
+            state.granted.add(grant, message.made_at, Tick::now());
             state.keep_lease(&self.world, Tick::now());
         }
         Ok(())
@@ -424,7 +423,7 @@ impl Daemon {
         }
         state.leads = state.held.iter().any(|held| held.needs_lease);
         if !state.leads {
-            (state.lease_end, state.granted) = (None, Vec::new());
+            (state.lease_end, state.granted) = (None, Grants::default());
         }
     }
 
@@ -457,6 +456,7 @@ impl Daemon {
             round_trip_us: Some(ROUND_TRIP_US),
             usage: state.usage.as_ref().map(|(_, usage)| usage.clone()),
             version: Some(env!("CARGO_PKG_VERSION").into()),
+            started_at: None,
             software: (state.sequence == 1).then(host::software),
             record_form: FORM,
             backups: Default::default(),

@@ -39,6 +39,7 @@ mod member_moves;
 mod missing_extension;
 mod moving;
 mod needed_glibc;
+mod new_leaders;
 mod node_membership;
 mod operator_actions;
 mod orphaned_volumes;

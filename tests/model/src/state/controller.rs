@@ -61,7 +61,7 @@ impl State {
         if !bounds.lines_break || self.primary(n).is_some() {
             return report;
         }
-        report.stopped = Some(StopSeen { ago_ms: 0, by_lease: true });
+        report.stopped = Some(StopSeen { ago_ms: 0, by_lease: true, signal: None });
         if let PostgresSeen::Standby(standby) = &mut report.postgres
             && standby.upstream.is_some_and(|upstream| !self.is_heard(upstream.leader, hears))
         {
@@ -136,6 +136,7 @@ fn node_seen(n: usize, member: MemberReport) -> NodeSeen {
         round_trip_us: None,
         usage: None,
         version: None,
+        started_at: None,
         software: None,
         dns: None,
         record_form: 0,

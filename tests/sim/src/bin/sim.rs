@@ -31,6 +31,7 @@ const KINDS: &[(&str, Run)] = &[
     ("--slow", pgstead_sim::slow_members::run_slow_seed),
     ("--sick", pgstead_sim::sick_hosts::run_sick_seed),
     ("--inquiries", pgstead_sim::inquiries::run_inquiries_seed),
+    ("--patience", pgstead_sim::patience::run_patience_seed),
 ];
 
 /// A long series says how far it is after this many seeds.

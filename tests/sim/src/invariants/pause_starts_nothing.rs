@@ -76,6 +76,7 @@ pub fn check_chore(record: &Record, chore: ChoreKind, job: &Job, command: &Comma
         | ChoreKind::Promotions
         | ChoreKind::Drills
         | ChoreKind::Notices
+        | ChoreKind::Patience
         | ChoreKind::Pauses
         | ChoreKind::Maintenance
         | ChoreKind::CaSchedule

@@ -39,7 +39,11 @@ impl Machine {
             Symptoms { locks_catalog: true, .. } => Logins::WaitForLock { holder: None },
             _ => Logins::Work,
         };
-        ServiceSeen { logins: Some(logins), flush_us: Some(FLUSH_US * u64::from(self.slow.max(self.slow_volume))) }
+        ServiceSeen {
+            logins: Some(logins),
+            flush_us: Some(FLUSH_US * u64::from(self.slow.max(self.slow_volume))),
+            is_cut_off: false,
+        }
     }
 }
 

@@ -92,6 +92,11 @@ fn false_alarms_about_silent_hosts_lose_no_row() {
     assert!(tally.counts.contains_key("healthy leaders deposed by a false alarm"));
 }
 
+#[test]
+fn changes_of_the_patience_show_no_two_primaries() {
+    hold("--patience", pgstead_sim::patience::run_patience_seed, 1..=30);
+}
+
 /// Some or all standbys are lost for good, one after another.
 #[test]
 fn clusters_replace_members_that_are_lost_for_good() {

@@ -141,7 +141,7 @@ fn lose(record: &mut Record, id: ClusterId, lost: &MemberRecord, silent_since: W
         shutdown_checkpoint: None,
     };
     let outage = Outage { last_served_at: Some(silent_since), ..Outage::default() };
-    let evidence = Evidence { last_report_at: Some(silent_since), outage, promises: Vec::new() };
+    let evidence = Evidence { last_report_at: Some(silent_since), outage, ..Evidence::default() };
     change_leader(record, id, after(1_200), begin, evidence);
     set.members.remove(&leader);
     if set.members.is_empty() && set.needed > 0 {

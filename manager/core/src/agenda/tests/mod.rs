@@ -1,6 +1,7 @@
 //! Counts the agenda's decisions and proposals.
 
 mod fleet;
+mod patience;
 mod reports;
 mod silences;
 

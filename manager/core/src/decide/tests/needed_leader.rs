@@ -58,7 +58,7 @@ fn a_crashed_leader_that_is_needed_leads_again_however_long_it_recovers() {
 #[test]
 fn a_needed_leader_is_preferred_after_any_number_of_leases_but_not_of_crashes() {
     for by_lease in [true, false] {
-        let stopped = Some(pgstead_types::report::StopSeen { ago_ms: 0, by_lease });
+        let stopped = Some(pgstead_types::report::StopSeen { ago_ms: 0, by_lease, signal: None });
         let mut world = two().down("a", None).report("a", |report| report.stopped = stopped);
         world.memory.lost = vec![(pgstead_types::Epoch(0), member("a"), world.observed.now); 2];
         assert_eq!(begins_epoch(&mut world), Some(by_lease.then_some(member("a"))));

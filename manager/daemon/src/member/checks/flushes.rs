@@ -32,13 +32,13 @@ pub struct FlushWatch {
 }
 
 impl FlushWatch {
-    /// Returns the time to report. `suspicion` is the longest pause that the operator expects of this host.
+    /// Returns the time to report. `pause_max` is the longest pause that is expected of this host.
     pub fn look(
         &mut self,
         instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         seen: &MemberReport,
-        suspicion: Duration,
+        pause_max: Duration,
         wake: &Arc<Notify>,
     ) -> (Option<Duration>, Option<Trouble>) {
         let spec = &cluster.spec;
@@ -73,7 +73,7 @@ impl FlushWatch {
             self.advanced = (flushed, if running > FLUSH_EVERY { running } else { Duration::ZERO });
         }
         let patience = if spec.is_asynchronous() { HUNG_IF_ASYNC } else { HUNG };
-        let is_hung = running.saturating_sub(self.advanced.1) >= patience.max(suspicion);
+        let is_hung = running.saturating_sub(self.advanced.1) >= patience.max(pause_max);
         let why = "a flush does not return; is the device suspended (`dmsetup info`), or does its disk hang?";
         let waited = (running >= STALLED_FLUSH * 3 / 2).then(|| Duration::from_secs(running.as_secs()));
         (self.shown.max(waited), is_hung.then(|| Trouble::Unwritable { why: why.to_string() }))

@@ -3,6 +3,7 @@
 pub mod client_rules;
 pub mod collations;
 pub mod connection_slots;
+pub mod cut_off;
 pub mod false_wal_sender;
 pub mod flushes;
 pub mod health_watch;

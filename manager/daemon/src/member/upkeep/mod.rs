@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod followers;
+pub mod lost_counters;
 pub mod own_archive;
 pub mod recreated_objects;
 pub mod refused_sessions;
@@ -12,3 +13,4 @@ pub mod setting_overrides;
 pub mod source_watch;
 pub mod upgrade_watch;
 pub mod volume_growth;
+pub mod warm_cache;

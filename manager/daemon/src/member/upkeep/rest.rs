@@ -63,11 +63,11 @@ impl RestWatch {
                 self.task.spawn(Sampler { context, instance, cluster: cluster.id, leads, found, changed }.run(job));
             }
         }
+        if let Err(error) = ensure_no_process(instance, cluster, seen).await {
+            tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot clean up after a stopped member");
+        }
         if cluster.spec.sleep_after.is_off() && !cluster.sleeps() {
             return None;
-        }
-        if let Err(error) = ensure_no_process(instance, cluster, seen).await {
-            tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot clean up after a sleeping member");
         }
         let mut rest = RestSeen { attempts: cluster.sleep.attempts, ..self.found.borrow().clone() };
         rest.reasons.extend(recorded_reason(context, cluster.id));
@@ -75,7 +75,7 @@ impl RestWatch {
     }
 }
 
-/// Ends the guard of a member that has stopped for sleep. The next start makes a new one.
+/// Ends the guard of a member that has stopped for sleep, or whose cluster is deleted and kept. The next start makes a new one.
 async fn ensure_no_process(
     instance: &AnyInstance,
     cluster: &ClusterRecord,
@@ -89,6 +89,11 @@ async fn ensure_no_process(
         // In this order, because a microVM boots for the removal.
         let removed = instance.remove_old_histories(checkpoint.timeline).await;
         instance.release_guard().await.and(removed)?;
+    } else if cluster.deleted().is_some()
+        && matches!(seen.postgres, PostgresSeen::Down { .. })
+        && instance.guard_if_any().await.is_some()
+    {
+        instance.release_guard().await?;
     }
     Ok(())
 }

@@ -24,6 +24,7 @@ pub(super) fn settings(record: &Record) -> Record {
         removed_nodes: record.removed_nodes.clone(),
         form: record.form,
         pause: record.pause.clone(),
+        patience: record.patience.clone(),
         maintenance: record.maintenance.clone(),
         images: record.images.clone(),
         keepers: record.keepers.clone(),

@@ -57,6 +57,9 @@ pub struct ClusterRecord {
     /// The cluster's forced failovers, oldest first.
     #[serde(default)]
     pub forced: Vec<ForcedEpoch>,
+    /// The last lost leaders, oldest first. It needs the format version [`crate::record::SITES`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<super::losses::LeaderLoss>,
     /// Set when the record is recovered from one surviving node's copy after the loss of most voters. It is never cleared.
     #[serde(default)]
     pub recovered: Option<Recovered>,

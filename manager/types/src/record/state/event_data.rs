@@ -133,7 +133,7 @@ impl ChosenBecause {
     }
 }
 
-/// The reports on which the controller based a step of a change of leader. They only go into the step's event, and decide nothing.
+/// The reports on which the controller based a step of a change of leader. They only go into the step's event and the list of losses.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Evidence {
@@ -145,6 +145,9 @@ pub struct Evidence {
     /// The members that had promised, each with the end of its WAL.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub promises: Vec<(MemberId, Position)>,
+    /// The signal that ended a process of the old leader. It is ignored before the format version [`crate::record::SITES`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signal: Option<u8>,
 }
 
 /// When the leader that an epoch replaces stopped taking writes. That can be long before the epoch, which needs a quorum and promises.

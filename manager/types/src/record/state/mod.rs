@@ -10,6 +10,7 @@ pub(super) mod following;
 pub(super) mod home;
 pub(super) mod keepers;
 pub(super) mod leadership;
+pub(super) mod losses;
 pub(super) mod maintenance;
 pub(super) mod member;
 mod member_rules;

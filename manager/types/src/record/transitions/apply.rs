@@ -187,6 +187,7 @@ impl Record {
             Command::BeginRights { .. } => self.begin_format(RIGHTS),
             Command::BeginOperator { .. } => self.begin_format(OPERATOR),
             Command::BeginSites { .. } => self.begin_format(SITES),
+            Command::Patience { at, change } => self.change_patience(*at, change)?,
             Command::Pause { at, cluster, change } => self.change_pause(*at, *cluster, change)?,
             Command::Maintenance { at, node, step } => self.change_maintenance(*at, *node, *step)?,
             Command::Image { at, change } => self.change_images(*at, change)?,
@@ -326,6 +327,9 @@ impl Record {
         if self.has_format(OPERATOR) {
             cluster.settle_unawaited();
             cluster.join_updates(&before.spec, &mut outcome);
+        }
+        if self.has_format(SITES) {
+            cluster.note_loss(at, &before, evidence.signal);
         }
         cluster.settle_by_hand(&mut outcome);
         cluster.drop_invalid_upstreams();

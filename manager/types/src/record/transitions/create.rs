@@ -107,6 +107,7 @@ impl Record {
             creating: Some(new.operation),
             planned: crate::record::Planned::default(),
             forced: Vec::new(),
+            losses: Vec::new(),
             recovered: None,
             updating: None,
             moving: None,

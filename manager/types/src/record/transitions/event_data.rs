@@ -66,7 +66,7 @@ impl Record {
         &mut self,
         at: WallTime,
         kind: EventKind,
-        message: String,
+        mut message: String,
         member: Option<MemberId>,
         changed: &Changed<'_>,
     ) {
@@ -79,7 +79,9 @@ impl Record {
         describe_leader_change(&mut data, &kind, if kind == EventKind::LeaderConfirmed { before } else { after });
         match (&kind, change) {
             (EventKind::EpochBegan, _) => {
-                (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage)
+                (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage);
+                let signal = evidence.signal.filter(|_| self.has_format(crate::record::SITES));
+                message.extend(signal.map(|signal| format!(" after signal {signal}")));
             }
             (EventKind::LeaderChosen, ClusterChange::Choose { leader, .. }) => {
                 describe_election(&mut data, before, leader.member, evidence);

@@ -60,6 +60,7 @@ impl Command {
             }
             Self::RestoreCluster { restored, .. } if restored.recovers.is_some() => (OPERATOR, "a table recovery"),
             Self::TableRecovery { .. } => (OPERATOR, "a table recovery"),
+            Self::Patience { .. } => (SITES, "the patience"),
             Self::Pause { .. } => (OPERATOR, "a pause"),
             Self::Maintenance { .. } => (OPERATOR, "the maintenance of a host"),
             Self::ChangeCluster {

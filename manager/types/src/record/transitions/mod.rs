@@ -40,6 +40,7 @@ pub(super) mod operator_requests;
 mod outcome;
 mod own_certificate;
 pub(super) mod passwords;
+mod patience;
 mod pause;
 mod projects;
 pub(super) mod quorum_recovery;

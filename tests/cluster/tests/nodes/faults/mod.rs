@@ -8,6 +8,7 @@ mod host_rules;
 mod major_versions;
 mod network_partitions;
 mod node_crashes;
+mod paused_hosts;
 mod silent_hosts;
 
 use crate::support::{Bed, LATER, LOAD, REAL_TIMERS, SOON, session, with_own_network};

@@ -1,4 +1,4 @@
-//! Tests the inquiry that replaces a silent host before the fixed wait has passed.
+//! Tests the inquiry with the patience `fast`, under which it replaces a silent host before the fixed wait has passed.
 
 use super::{LabSetup, Together, in_lab, leader_and_raft, let_it_last, raft_leader};
 use crate::support::Bed;
@@ -20,6 +20,7 @@ fn verdicts(bed: &Bed) -> anyhow::Result<usize> {
 #[test]
 fn no_inquiry_condemns_a_frozen_daemon_or_a_host_that_has_just_stalled() -> anyhow::Result<()> {
     in_lab(LabSetup::with_real_timers(), async |bed| {
+        bed.run_command("patience fast --fixed").await?;
         let leader = leader_and_raft(bed, Together::No).await?;
         let daemon = bed.processes(leader).into_iter().find(|process| process.role() == "daemon");
         let daemon = daemon.context("the leader's node has no daemon")?;
@@ -41,6 +42,7 @@ fn no_inquiry_condemns_a_frozen_daemon_or_a_host_that_has_just_stalled() -> anyh
 #[test]
 fn a_controller_that_is_cut_off_condemns_no_other_host() -> anyhow::Result<()> {
     in_lab(LabSetup::with_real_timers(), async |bed| {
+        bed.run_command("patience fast --fixed").await?;
         leader_and_raft(bed, Together::No).await?;
         let_it_last(QUIET).await;
         let controller = raft_leader(bed).await?;
@@ -96,6 +98,7 @@ mod long {
     #[ignore = "needs a quiet machine"]
     fn a_frozen_or_cut_off_host_is_replaced_before_the_fixed_wait_also_with_the_controller() -> anyhow::Result<()> {
         in_lab(LabSetup { every_node_leads: true, ..LabSetup::with_real_timers() }, async |bed| {
+            bed.run_command("patience fast --fixed").await?;
             let clients = Clients::start(bed).await?;
             for (together, is_cut) in [(Together::No, false), (Together::No, true), (Together::Yes, false)] {
                 let mut times = Vec::<Duration>::new();
