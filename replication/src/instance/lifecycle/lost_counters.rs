@@ -129,15 +129,18 @@ async fn recount(sql: &Sql, table: u32) -> Result<bool, InstanceError> {
         }
         analyzed => drop(analyzed?),
     }
-    // `ANALYZE` has renewed both counts of pages. Changed pages without dead rows come from inserts.
-    let has_grown = format!(
-        "SELECT relpages - relallvisible > relpages * current_setting('autovacuum_vacuum_insert_scale_factor')::float8 \
-           AND (relpages < {FEW_PAGES} OR pg_stat_get_dead_tuples(oid) < (relpages - relallvisible) / 10) FROM pg_class WHERE oid = {table}"
+    // `ANALYZE` has renewed both counts of pages. Changed pages without dead rows come from inserts. A table that is mostly dead needs a
+    // second `ANALYZE`, because a vacuum guesses the rows of the pages that it skips from the density that the first has found.
+    let options = format!(
+        "SELECT CASE WHEN pg_stat_get_dead_tuples(oid) > reltuples THEN 'ANALYZE, ' \
+           WHEN relpages - relallvisible > relpages * current_setting('autovacuum_vacuum_insert_scale_factor')::float8 \
+           AND (relpages < {FEW_PAGES} OR pg_stat_get_dead_tuples(oid) < (relpages - relallvisible) / 10) THEN '' END \
+         FROM pg_class WHERE oid = {table}"
     );
-    if sql.value(doing, &has_grown).await?.as_deref() == Some("t") {
+    if let Some(options) = sql.value(doing, &options).await? {
         // A truncation would lock the clients out.
-        sql.values_within(doing, &format!("VACUUM (SKIP_LOCKED, TRUNCATE false, PARALLEL 0) {name}"), TABLE_TIME_MAX)
-            .await?;
+        let vacuum = format!("VACUUM ({options}SKIP_LOCKED, TRUNCATE false, PARALLEL 0) {name}");
+        sql.values_within(doing, &vacuum, TABLE_TIME_MAX).await?;
     }
     Ok(true)
 }

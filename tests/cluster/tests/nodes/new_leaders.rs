@@ -18,17 +18,18 @@ async fn tables_that_were_due_get_their_maintenance_and_no_other_is_touched() ->
     let bed = Bed::start(3).await?;
     bed.run_command("cluster create app --set autovacuum_naptime=1h").await?;
     let client = session(&bed.read_write("app").await?).await?;
-    for name in ["emptied", "grown", "resting", "exempt", "locked"] {
+    for name in ["emptied", "thinned", "grown", "resting", "exempt", "locked"] {
         client.batch_execute(&format!("create table {name} as select generate_series(1, 100000) id")).await?;
     }
-    client.batch_execute("vacuum analyze emptied, resting").await?;
+    client.batch_execute("vacuum analyze emptied, thinned, resting").await?;
+    client.batch_execute("delete from thinned where id % 4 = 0").await?;
     client
         .batch_execute("delete from emptied where id > 10000; alter table exempt set (autovacuum_enabled = off)")
         .await?;
     bed.run_command("cluster switchover app").await?;
     let leader = bed.leader_node("app").await?;
     let state = "select string_agg(concat_ws(' ', relname, analyze_count, vacuum_count, n_dead_tup), ', ' order by relname) \
-                 from pg_stat_user_tables where relname in ('emptied', 'grown', 'resting', 'exempt', 'locked')";
+                 from pg_stat_user_tables where relname in ('emptied', 'thinned', 'grown', 'resting', 'exempt', 'locked')";
 
     let holder = session(&bed.read_write("app").await?).await?;
     holder.batch_execute("begin; lock table locked").await?;
@@ -45,11 +46,14 @@ async fn tables_that_were_due_get_their_maintenance_and_no_other_is_touched() ->
     shows(&bed, "the walk is done", "select vacuum_count = 1 from pg_stat_user_tables where relname = 'locked'")
         .await?;
     let found = bed.sql("app", state).await?;
-    ensure!(found == "emptied 1 0 90000, exempt 0 0 0, grown 1 1 0, locked 1 1 0, resting 0 0 0", "{found}");
+    ensure!(
+        found == "emptied 2 1 0, exempt 0 0 0, grown 1 1 0, locked 1 1 0, resting 0 0 0, thinned 1 0 25000",
+        "{found}"
+    );
+    ensure!(bed.sql("app", "select reltuples from pg_class where relname = 'emptied'").await? == "10000");
 
     bed.run_command("cluster update app --set autovacuum_naptime=1s").await?;
-    let is_vacuumed = "select autovacuum_count > 0 and (select reltuples = 10000 from pg_class where oid = relid) \
-                       from pg_stat_user_tables where relname = 'emptied'";
+    let is_vacuumed = "select autovacuum_count > 0 from pg_stat_user_tables where relname = 'thinned'";
     shows(&bed, "autovacuum takes the table", is_vacuumed).await
 }
 

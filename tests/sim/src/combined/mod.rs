@@ -54,7 +54,7 @@ pub fn run_combined_seed(seed: u64) -> RunResult {
     world.policy.shrink_after = rng.ms(500, 10_000);
     world.policy.home_after = rng.ms(1000, 4000);
     draw_cascade_times(&mut world, &mut rng);
-    play(seed, members.into(), world, course)
+    play(seed, members.into(), world, |world| course(world, seed % 10 == 4))
 }
 
 /// A scenario's world, on the real Raft.
@@ -94,7 +94,7 @@ fn found(mut raft: Box<dyn Raft>, seed: u64, spec: ClusterSpec) -> World {
     world
 }
 
-fn course(world: &mut World) -> Result<(), String> {
+fn course(world: &mut World, changes_patience: bool) -> Result<(), String> {
     for home in [None, Some(0)] {
         world.add_client(home, u64::MAX);
     }
@@ -103,6 +103,10 @@ fn course(world: &mut World) -> Result<(), String> {
     }
     if world.rng.chance(85) {
         settle(world, ENDED)?;
+    }
+    if changes_patience {
+        // The lease of the first choice outlasts the second, until the chore notes its end.
+        [8, 3].into_iter().for_each(|seconds| crate::patience::choose(world, Duration::from_secs(seconds)));
     }
     let mut operator = Operator::new(world.rng.chance(40));
     let fault_percent = [0, 40, 40, 80, 80][world.rng.below(5) as usize];
