@@ -7,6 +7,7 @@ use std::time::Duration;
 /// A lease that this node holds. It runs from the moment when the node sent the report that asked for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HeldLease {
+    pub asked: Tick,
     pub end: Tick,
     /// The lease applies only once this node's record has reached this revision.
     pub revision: u64,
@@ -24,7 +25,7 @@ impl Grants {
     /// Takes the answer to a request that was sent at `sent`. Returns false if a known lease ends no earlier.
     pub fn add(&mut self, grant: LeaseGrant, sent: Tick, now: Tick) -> bool {
         let revision = grant.valid_from.unwrap_or(grant.revision);
-        let new = HeldLease { end: sent + Duration::from_millis(grant.lease_ms), revision };
+        let new = HeldLease { asked: sent, end: sent + Duration::from_millis(grant.lease_ms), revision };
         self.newest_revision = grant.revision;
         let is_later = self.held.last().is_none_or(|last| last.end < new.end);
         if is_later {

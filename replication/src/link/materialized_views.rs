@@ -49,7 +49,7 @@ async fn refresh_one(session: &Session, view: &str) -> Result<()> {
     });
     let refresh = format!(
         "{force} SET LOCAL row_security = on; SET LOCAL timezone TO DEFAULT; SET LOCAL search_path = {path};
-         REFRESH MATERIALIZED VIEW {view}; SET LOCAL search_path = pg_catalog; {relax} ANALYZE {view}"
+         REFRESH MATERIALIZED VIEW {view}; SET LOCAL search_path = pg_catalog, pg_temp; {relax} ANALYZE {view}"
     );
     match session.run_slow(DOING, &refresh).await {
         Err(error) if error.code().is_some_and(|code| NOT_FOUND.contains(&code)) => {}

@@ -18,7 +18,7 @@ const DIAL_TIME_MAX: Duration = Duration::from_secs(4);
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(30);
 /// These override the settings of the role and the database. With a fixed `search_path`, no user's function runs in pgstead's session.
-const SESSION: &str = "SET search_path = pg_catalog; SET standard_conforming_strings = on; SET statement_timeout = 0; \
+const SESSION: &str = "SET search_path = pg_catalog, pg_temp; SET standard_conforming_strings = on; SET statement_timeout = 0; \
     SET default_transaction_isolation = 'read committed'; SET default_transaction_read_only = off; \
     SET idle_in_transaction_session_timeout = 0; SET client_min_messages = error";
 

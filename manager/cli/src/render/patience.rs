@@ -16,7 +16,10 @@ pub fn patience(view: &PatienceView, width: u16) -> String {
         }
         _ => "An operator has chosen it.",
     };
-    let learning = if view.fixed { "Pauses do not lengthen it." } else { "A host's own pauses lengthen it, up to 6s." };
+    let learning = match view.fixed || view.wait_ms >= 6000 {
+        true => "Pauses do not lengthen it.",
+        false => "A host's own pauses lengthen it, up to 6s.",
+    };
     let mut text = format!("the patience is {wait}\n{origin} {learning} The lease is {}.", Wait(view.lease_ms));
     let row = |host: &PausedHostView| {
         let PausesView { longest_at, false_alarms, .. } = &host.pauses;

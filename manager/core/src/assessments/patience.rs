@@ -31,7 +31,8 @@ pub(crate) fn awaited_until(observed: &Observed, policy: &Policy, node: NodeId, 
     let has_ended = match observed.nodes.get(&node) {
         // After a silence, either end may have given up on a connection whose other end lives.
         Some(NodeSeen { connection: Connection::Closed { at }, reported_at, .. }) => {
-            at.since((*reported_at).max(observed.since)) < policy.suspicion
+            let heard = if observed.since <= *at { observed.since.max(*reported_at) } else { *reported_at };
+            at.since(heard) < policy.suspicion
         }
         Some(_) => false,
         None => observed.ended.contains(&node) || observed.locked_out.contains(&node),
@@ -40,7 +41,9 @@ pub(crate) fn awaited_until(observed: &Observed, policy: &Policy, node: NodeId, 
         Proof::Inquiry => Duration::ZERO,
         Proof::Reports => policy.suspicion,
     };
-    let until = observed.last_heard(node).unwrap_or(observed.since) + patience + margin;
+    // A controller that stalls again and again must not begin the whole wait anew.
+    let heard = observed.nodes.get(&node).map(|seen| seen.reported_at).or(observed.last_heard(node));
+    let until = heard.unwrap_or(observed.since) + patience + margin;
     (!has_ended && observed.now < until).then_some(until)
 }
 

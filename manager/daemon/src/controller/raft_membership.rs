@@ -142,6 +142,14 @@ pub async fn release_needed_vote(
 async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: &LineWatch) -> bool {
     let mut voters = consensus.membership().voters;
     voters.retain(|voter| !consensus.record().is_witness(*voter));
+    let (me, peers) = (consensus.node(), consensus.peers());
+    let answers =
+        |voter: &NodeId| peers.get(voter).and_then(|it| it.heard_ago).is_some_and(|ago| ago < REACHABLE_WITHIN);
+    // A successor would begin the patience for a silent host anew, and could not count a false alarm.
+    let is_one_silent = voters.iter().any(|voter| *voter != me && !answers(voter));
+    if seat.is_new(Tick::now()) && is_one_silent && !consensus.record().maintenance.is_away(me) {
+        return false;
+    }
     let Some(mut led) = leading_nodes(&consensus.record(), &voters) else { return false };
     // A host that is about to go down is a worse place than one that leads a cluster.
     let away =
@@ -150,14 +158,10 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: 
     if voters.is_subset(&led) {
         led = away;
     }
-    let Some(to) = seat.better(consensus.node(), &voters, &led, &lines.matrix(), Tick::now()) else { return false };
+    let Some(to) = seat.better(me, &voters, &led, &lines.matrix(), Tick::now()) else { return false };
     // Transfer Raft leadership only to a voter that is reachable and has the whole Raft log, because nothing can be recorded until that
     // voter has taken over.
-    let ready = consensus
-        .peers()
-        .get(&to)
-        .is_some_and(|peer| peer.lag_entries == 0 && peer.heard_ago.is_some_and(|ago| ago < REACHABLE_WITHIN));
-    if !ready {
+    if !answers(&to) || peers.get(&to).is_some_and(|peer| peer.lag_entries > 0) {
         return false;
     }
     tracing::info!(%to, "handing the controller over to a node that leads no cluster, or is nearer to a majority");

@@ -17,9 +17,15 @@ const NEARER_FOR: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct Seat {
     nearer: Option<(NodeId, Tick)>,
+    taken: Option<Tick>,
 }
 
 impl Seat {
+    /// Whether the silence that led to this controller's election may still turn out to be a pause. Only this controller knows when it began.
+    pub fn is_new(&mut self, now: Tick) -> bool {
+        now.since(*self.taken.get_or_insert(now)) < pgstead_types::patience::PAUSE_MAX
+    }
+
     /// The voter to which the controller `me` should hand over. `led` are the nodes that lead a cluster.
     pub fn better(
         &mut self,

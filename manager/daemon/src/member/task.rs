@@ -285,7 +285,7 @@ impl MemberTask {
         self.marks.look(cluster, &mut seen);
         seen.lost = self.notes.get().lost.filter(|lost| seen.kept.contains(&lost.incarnation));
         seen.service = self.reports.service(self.member);
-        seen.service.is_cut_off = cut_off::look(&mut self.cut_off, &self.context, &self.instance, cluster, &seen);
+        cut_off::look(&mut self.cut_off, &self.context, &self.instance, cluster, &mut seen);
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));
         if let Err(error) = self.certificates.settle(&self.context, &self.instance, cluster, &seen, wake).await {

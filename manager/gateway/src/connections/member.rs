@@ -91,7 +91,7 @@ async fn connect_unbounded(member: &Member) -> Result<TlsStream, ConnectError> {
     let tcp = |source| ConnectError::Tcp { host: host.clone(), port, source };
     let dialled = member.endpoint.local_address.map_or_else(|| host.clone(), |address| address.to_string());
     let mut stream = TcpStream::connect((dialled, port)).await.map_err(tcp)?;
-    sockets::ensure_alive_checked(&stream, &sockets::MEMBER).map_err(tcp)?;
+    sockets::ensure_alive_checked(&stream, &sockets::SESSION).map_err(tcp)?;
     stream.write_all(&SSL_REQUEST_PACKET).await.map_err(tcp)?;
     let mut answer = [0];
     // Read exactly one byte, because the following bytes belong to the TLS handshake.

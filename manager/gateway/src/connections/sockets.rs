@@ -11,15 +11,15 @@ pub struct Liveness {
     silence: Duration,
 }
 
-/// Clients may sit behind links that break for a while: a minute.
-pub const CLIENT: Liveness = Liveness {
+/// Clients may sit behind links that break for a while, and a member's host may pause: a minute. Routes say when a member is deposed.
+pub const SESSION: Liveness = Liveness {
     idle: Duration::from_secs(30),
     interval: Duration::from_secs(10),
     probes: 3,
     silence: Duration::from_secs(60),
 };
-/// Members are servers in known networks, and routes say when they are deposed: 20 s.
-pub const MEMBER: Liveness = Liveness {
+/// HTTP servers are in known networks, and others can take their requests: 20 s.
+pub const HTTP_SERVER: Liveness = Liveness {
     idle: Duration::from_secs(10),
     interval: Duration::from_secs(5),
     probes: 2,

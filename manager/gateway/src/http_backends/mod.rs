@@ -8,7 +8,7 @@ mod body;
 
 pub use body::{Outgoing, full};
 
-use crate::connections::sockets::{MEMBER, ensure_alive_checked};
+use crate::connections::sockets::{HTTP_SERVER, ensure_alive_checked};
 use crate::replicas::Breaker;
 use crate::routing_table::RouteTable;
 use http::{Request, Response};
@@ -212,7 +212,7 @@ impl HttpBackends {
 
 async fn dial(address: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
     let stream = tokio::time::timeout(patience, TcpStream::connect(address)).await??;
-    ensure_alive_checked(&stream, &MEMBER)?;
+    ensure_alive_checked(&stream, &HTTP_SERVER)?;
     Ok(stream)
 }
 

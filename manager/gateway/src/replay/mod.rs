@@ -6,7 +6,7 @@ mod headers;
 mod order;
 mod regions;
 
-use crate::connections::sockets::{CLIENT, ensure_alive_checked};
+use crate::connections::sockets::{SESSION, ensure_alive_checked};
 use crate::shared::{Shared, Stopping};
 use exchange::Exchange;
 use http::{HeaderValue, StatusCode, header};
@@ -35,7 +35,7 @@ pub async fn serve(
     closed: &watch::Receiver<()>,
 ) {
     let Ok(_place) = shared.http_backends.clients.clone().try_acquire_owned() else { return };
-    if ensure_alive_checked(&stream, &CLIENT).is_err() {
+    if ensure_alive_checked(&stream, &SESSION).is_err() {
         return;
     }
     let exchange = Arc::new(Exchange { shared: shared.clone(), name, from: from.ip(), upgraded: Mutex::default() });

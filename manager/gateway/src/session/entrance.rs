@@ -63,7 +63,7 @@ impl Entrance<'_> {
     }
 
     pub async fn enter(&mut self, mut stream: TcpStream) -> Result<Outcome, Refused> {
-        sockets::ensure_alive_checked(&stream, &sockets::CLIENT)?;
+        sockets::ensure_alive_checked(&stream, &sockets::SESSION)?;
         let is_proxy = self.shared.routes.borrow().is_proxy(self.from.ip());
         let lacks_header = is_proxy && Box::pin(self.take_proxy_header(&mut stream)).await? == Origin::Unstated;
         let cluster = self.port.and_then(|(id, _)| self.shared.cluster(id));

@@ -44,7 +44,7 @@ pub async fn dial(
     let patience = 3 * round_trip(table, hop.node) + ONE_LOST_PACKET;
     let opening = async {
         let mut socket = TcpStream::connect((host, hop.port)).await?;
-        sockets::ensure_alive_checked(&socket, &sockets::CLIENT)?;
+        sockets::ensure_alive_checked(&socket, &sockets::SESSION)?;
         socket.write_all(&tunnel_request(table.network.here)).await?;
         gateways::connect(socket, signer, root_pem).await
     };

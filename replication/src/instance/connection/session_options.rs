@@ -17,7 +17,8 @@ pub enum LoginRole {
 
 /// The settings that every session of pgstead passes at login. Postgres 15 and later know them all, and any role may set them.
 const ALWAYS: &[(&str, &str)] = &[
-    ("search_path", "pg_catalog"),
+    // Unless it is named, `pg_temp` comes first for types and tables. A user's function that `ANALYZE` runs could plant some there.
+    ("search_path", "pg_catalog,pg_temp"),
     ("role", "none"),
     ("client_encoding", "UTF8"),
     // Force `read committed`, because a standby refuses every statement of a serializable transaction.

@@ -1,7 +1,8 @@
-//! Makes up for autovacuum's counters, which Postgres does not replicate and forgets in every recovery.
+//! Makes up for autovacuum's counters, which Postgres does not replicate and forgets in a crash.
 //!
 //! The visibility map is replicated, and shows the tables that have changed since their last vacuum. `ANALYZE` counts their dead rows
 //! again, and autovacuum goes on from there. Nothing restores the count of inserted rows, so such tables are vacuumed here.
+//! So are TOAST tables, which Postgres never analyzes.
 
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
@@ -42,16 +43,24 @@ pub struct Recounted {
 }
 
 /// Lists the next tables in the order of their OIDs. Those that need work have a `+` before the OID. A table needs none if autovacuum
-/// is off for it, or if it has been analyzed since the promotion. Locked tables count as changed, because their size cannot be read.
+/// is off for it, or if its rows have been counted in this run of Postgres. A former leader still has the times of its earlier run.
+/// Locked tables count as changed, because their size cannot be read. A TOAST table without options has those of its table.
 fn page(after: u32, visible: &str) -> String {
     format!(
-        "SELECT CASE WHEN NOT current_setting('autovacuum')::bool OR EXISTS (SELECT FROM pg_options_to_table(reloptions) \
+        "SELECT CASE WHEN NOT current_setting('autovacuum')::bool OR EXISTS (SELECT FROM pg_options_to_table(coalesce(reloptions, \
+               (SELECT main.reloptions FROM pg_depend, pg_class main WHERE page.relkind = 't' AND classid = 'pg_class'::regclass \
+                AND objid = page.oid AND deptype = 'i' AND main.oid = refobjid LIMIT 1))) \
              WHERE CASE WHEN option_name = 'autovacuum_enabled' THEN NOT option_value::bool END) \
-           OR coalesce(pg_stat_get_last_analyze_time(oid), pg_stat_get_last_autoanalyze_time(oid)) IS NOT NULL THEN '' \
+           OR pg_postmaster_start_time() < CASE relkind \
+             WHEN 't' THEN greatest(pg_stat_get_last_vacuum_time(oid), pg_stat_get_last_autovacuum_time(oid)) \
+             ELSE greatest(pg_stat_get_last_analyze_time(oid), pg_stat_get_last_autoanalyze_time(oid)) END THEN '' \
            WHEN oid IN (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL) THEN '+' \
            WHEN pg_relation_size(oid) / current_setting('block_size')::int - {visible} \
-             >= CASE WHEN oid < 16384 THEN {FEW_PAGES} ELSE 1 END THEN '+' ELSE '' END || oid \
-         FROM (SELECT oid, reloptions FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence <> 't' AND oid > {after} \
+             >= greatest(CASE WHEN oid < 16384 THEN {FEW_PAGES} ELSE 1 END, \
+               CASE relkind WHEN 't' THEN relpages * current_setting('autovacuum_vacuum_scale_factor')::float8 END) \
+           THEN '+' ELSE '' END || oid \
+         FROM (SELECT oid, relkind, relpages, reloptions FROM pg_class \
+           WHERE relkind IN ('r', 'm', 't') AND relpersistence <> 't' AND oid > {after} \
            ORDER BY oid LIMIT {TABLES_PER_PAGE}) AS page ORDER BY oid"
     )
 }
@@ -85,7 +94,7 @@ impl Instance {
                     Ok(false) => return Ok(false),
                     Err(error) if sql.is_closed() => return Err(error),
                     // The table may be gone, or a function of its index may fail. Autovacuum would go on too.
-                    Err(_) => tracing::debug!(table, "cannot analyze a table"),
+                    Err(_) => tracing::info!(?database, oid = table, "cannot analyze a table; see the log of Postgres"),
                 }
                 tokio::time::sleep((Tick::now().since(begun) * REST_PER_WORK).min(REST_MAX)).await;
             }
@@ -132,7 +141,9 @@ async fn recount(sql: &Sql, table: u32) -> Result<bool, InstanceError> {
     // `ANALYZE` has renewed both counts of pages. Changed pages without dead rows come from inserts. A table that is mostly dead needs a
     // second `ANALYZE`, because a vacuum guesses the rows of the pages that it skips from the density that the first has found.
     let options = format!(
-        "SELECT CASE WHEN pg_stat_get_dead_tuples(oid) > reltuples THEN 'ANALYZE, ' \
+        "SELECT CASE WHEN relkind = 't' THEN '' WHEN pg_stat_get_dead_tuples(oid) > reltuples THEN 'ANALYZE, ' \
+           WHEN coalesce((SELECT option_value FROM pg_options_to_table(reloptions) WHERE option_name = 'autovacuum_vacuum_insert_threshold'), \
+             current_setting('autovacuum_vacuum_insert_threshold')) = '-1' THEN NULL \
            WHEN relpages - relallvisible > relpages * current_setting('autovacuum_vacuum_insert_scale_factor')::float8 \
            AND (relpages < {FEW_PAGES} OR pg_stat_get_dead_tuples(oid) < (relpages - relallvisible) / 10) THEN '' END \
          FROM pg_class WHERE oid = {table}"

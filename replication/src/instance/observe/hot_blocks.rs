@@ -7,6 +7,7 @@ use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Bytes;
 use pgstead_types::hot_blocks::{BlockRange, HotBlocks};
+use pgstead_types::report::ClientAccess;
 use std::time::Duration;
 
 /// The time limit for listing all buffers, or for reading one batch.
@@ -31,6 +32,10 @@ const HOT_RANGES: &str = "BEGIN; SET LOCAL statement_timeout = '30s'; \
 impl Instance {
     /// Lists the primary's hot blocks. That writes a little WAL, so the list is empty while the count of reads is near `known`.
     pub async fn hot_blocks(&self, known: Option<u64>) -> Result<HotBlocks, InstanceError> {
+        // The list takes a transaction ID, and a leader that holds its clients may be sealing its WAL for an upgrade.
+        if self.wanted().access != ClientAccess::Open {
+            return Ok(HotBlocks { reads: known.unwrap_or(0), ranges: Vec::new() });
+        }
         let sql = Sql::connect(&self.config()).await?;
         let reads = sql.value("count the blocks read", "SELECT sum(blks_read) FROM pg_stat_database").await?;
         let reads: u64 = reads.and_then(|text| text.parse().ok()).unwrap_or(0);

@@ -43,7 +43,7 @@ const QUERY_LIMITS: [&str; 2] = ["statement_timeout=1h", "temp_file_limit=1GB"];
 /// transaction is never committed. Each statement is on one line, for single-user mode.
 const AS_OWNER: &str = "BEGIN\n\
     CREATE EXTENSION IF NOT EXISTS plpgsql\n\
-    CREATE FUNCTION pg_temp.drill(query text, path text) RETURNS void SECURITY DEFINER SET search_path = pg_catalog LANGUAGE plpgsql AS $$ \
+    CREATE FUNCTION pg_temp.drill(query text, path text) RETURNS void SECURITY DEFINER SET search_path = pg_catalog, pg_temp LANGUAGE plpgsql AS $$ \
     DECLARE answer record; wrong record; BEGIN PERFORM set_config('search_path', path, true); FOR answer IN EXECUTE query LOOP \
     FOR wrong IN SELECT key FROM json_each(to_json(answer)) WHERE value::text <> 'true' LOOP RAISE 'column % is not true', wrong.key; END LOOP; \
     END LOOP; IF NOT FOUND THEN RAISE 'the query returns no row'; END IF; \

@@ -57,6 +57,34 @@ async fn tables_that_were_due_get_their_maintenance_and_no_other_is_touched() ->
     shows(&bed, "autovacuum takes the table", is_vacuumed).await
 }
 
+/// A former leader keeps its counters through a clean stop, though they know nothing of its successor's changes.
+#[tokio::test]
+async fn a_returning_leader_counts_again_and_vacuums_toast_and_trusts_no_temporary_type() -> anyhow::Result<()> {
+    let bed = Bed::start(3).await?;
+    bed.run_command("cluster create app --set autovacuum_naptime=1h").await?;
+    let (first, client) = (bed.leader_node("app").await?, session(&bed.read_write("app").await?).await?);
+    // `ANALYZE` runs the function of the index. The walk would then run the check of the domain as the superuser.
+    let tables = "create table planting as select 1 id; \
+        create function public.plant() returns void language plpgsql as $$ begin \
+          if exists (select from pg_stat_progress_analyze where pid = pg_backend_pid()) then \
+            create domain pg_temp.float8 as pg_catalog.float8 check (false); end if; \
+          exception when duplicate_object then null; end $$; \
+        create function public.plants(id int) returns int immutable language plpgsql as 'begin perform public.plant(); return id; end'; \
+        create index on planting (public.plants(id)); \
+        create table wide (id int, body text); alter table wide alter body set storage external; \
+        insert into wide select id, repeat('x', case when id <= 100 then 50000 else 100 end) from generate_series(1, 20000) id; \
+        create table appended (id int) with (autovacuum_vacuum_insert_threshold = -1); insert into appended values (1)";
+    client.batch_execute(tables).await?;
+    client.batch_execute("vacuum analyze wide").await?;
+    bed.run_command("cluster switchover app").await?;
+    bed.sql("app", "update wide set body = body || 'y' where id <= 100").await?;
+    bed.lead_from(first).await?;
+    bed.run_upkeep("app", first, "lost_counters").await?;
+    let state = "select string_agg(concat_ws(' ', c.relname, own.analyze_count, own.vacuum_count, toast.vacuum_count), ', ' order by c.relname) \
+        from pg_class c join pg_stat_user_tables own on own.relid = c.oid left join pg_stat_all_tables toast on toast.relid = reltoastrelid";
+    shows(&bed, "the walk is done", &format!("select ({state}) = 'appended 1 0, planting 1 1, wide 2 1 2'")).await
+}
+
 /// The index makes `ANALYZE` take minutes, as a large table would.
 #[tokio::test]
 async fn the_maintenance_after_a_promotion_gives_way_to_a_change_of_the_table() -> anyhow::Result<()> {

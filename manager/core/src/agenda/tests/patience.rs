@@ -41,6 +41,16 @@ fn silence_gets_the_patience_and_a_margin_unless_an_inquiry_confirms_it() {
 }
 
 #[test]
+fn a_controller_that_stalls_does_not_begin_the_patience_anew() {
+    let stalls = |fleet: &mut Fleet, ms| {
+        if ms % 10_000 == 5000 {
+            fleet.agenda.on_stall(fleet.now);
+        }
+    };
+    assert_eq!(replaced_after_ms(patient(30_000), stalls), 32_000);
+}
+
+#[test]
 fn a_closed_connection_is_death_only_if_no_silence_came_before() {
     let at_once = |fleet: &mut Fleet, _| _ = fleet.agenda.on_closed(node(0), fleet.now);
     let late = |fleet: &mut Fleet, ms| _ = ms >= 2000 && fleet.agenda.on_closed(node(0), fleet.now);

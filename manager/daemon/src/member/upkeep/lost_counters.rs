@@ -57,9 +57,14 @@ impl CounterWatch {
         if turn.may_start && seen.as_primary().is_some() && self.walk.is_due(every) {
             let (instance, name) = (turn.instance.clone(), cluster.spec.name.clone());
             self.walk.start(None, async move {
-                let mut tables = 0;
-                for database in instance.user_databases().await? {
-                    tables += walk_through(&instance, &name, &database).await;
+                let (mut tables, mut done) = (0, std::collections::BTreeSet::new());
+                // The second list has the databases that were renamed meanwhile.
+                for _ in 0..2 {
+                    for database in instance.user_databases().await? {
+                        if done.insert(database.clone()) {
+                            tables += walk_through(&instance, &name, &database).await;
+                        }
+                    }
                 }
                 Ok(tables)
             });
@@ -91,6 +96,7 @@ async fn walk_through(instance: &AnyInstance, cluster: &str, database: &str) -> 
                 tracing::info!(%cluster, ?database, error = %chain(&error), "the changed tables of a database were not analyzed");
                 break;
             }
+            Err(_) if instance.user_databases().await.is_ok_and(|all| !all.iter().any(|it| it == database)) => break,
             Err(_) => {}
         }
         tokio::time::sleep(AGAIN_AFTER).await;

@@ -102,6 +102,23 @@ fn a_replaced_leader_ends_its_sessions_before_its_lease_and_counts_as_a_false_al
     })
 }
 
+/// Every node leads a cluster at first, so the next controller would like to hand over.
+#[test]
+fn a_pause_of_the_controllers_own_host_counts_as_a_false_alarm() -> anyhow::Result<()> {
+    in_lab(LabSetup { every_node_leads: true, ..LabSetup::with_real_timers() }, async |bed| {
+        let leader = leader_and_raft(bed, Together::Yes).await?;
+        bed.freeze_node(leader);
+        another_leads(bed, leader, &bed.others(leader)).await?;
+        bed.thaw_node(leader);
+        let is_counted = async || {
+            let hosts = bed.client().map_err(|it| it.to_string())?.patience().await.map_err(|it| it.to_string())?.hosts;
+            let is_own = hosts.iter().any(|host| host.node == bed.node(leader).name && host.pauses.false_alarms > 0);
+            is_own.then_some(()).ok_or(format!("{hosts:?}"))
+        };
+        bed.wait_for("the false alarm is counted", SOON, is_counted).await
+    })
+}
+
 /// The other two hosts stand still, so that nobody replaces the leader.
 #[test]
 fn a_cut_off_leader_that_was_not_replaced_serves_again_without_a_restart() -> anyhow::Result<()> {
