@@ -122,6 +122,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "followSource" => json!({ "credentials": follower_credentials() }),
         "createStandbyCluster" => json!({ "spec": { "name": "dr" }, "credentials": follower_credentials() }),
         "enableSso" => json!({ "issuer": "https://id.example", "client_id": "pgstead" }),
+        "setPatience" => json!({ "wait": "3s" }),
         "mapGroup" => json!({ "role": "viewer" }),
         "finishLogin" => json!({ "secret": "begun" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
