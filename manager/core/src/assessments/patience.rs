@@ -41,7 +41,7 @@ pub(crate) fn awaited_until(observed: &Observed, policy: &Policy, node: NodeId, 
         Proof::Inquiry => Duration::ZERO,
         Proof::Reports => policy.suspicion,
     };
-    // A controller that stalls again and again must not begin the whole wait anew.
+    // The wait counts from the node's last report. Otherwise each stall of the controller would restart it, and delay the failover.
     let heard = observed.nodes.get(&node).map(|seen| seen.reported_at).or(observed.last_heard(node));
     let until = heard.unwrap_or(observed.since) + patience + margin;
     (!has_ended && observed.now < until).then_some(until)

@@ -145,7 +145,7 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: 
     let (me, peers) = (consensus.node(), consensus.peers());
     let answers =
         |voter: &NodeId| peers.get(voter).and_then(|it| it.heard_ago).is_some_and(|ago| ago < REACHABLE_WITHIN);
-    // A successor would begin the patience for a silent host anew, and could not count a false alarm.
+    // The next controller would not know when the voter fell silent. It would restart the wait for the failover, and record no false alarm.
     let is_one_silent = voters.iter().any(|voter| *voter != me && !answers(voter));
     if seat.is_new(Tick::now()) && is_one_silent && !consensus.record().maintenance.is_away(me) {
         return false;

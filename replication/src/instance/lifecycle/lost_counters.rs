@@ -17,7 +17,7 @@ const TABLES_PER_PAGE: u32 = 250;
 const FEW_PAGES: u32 = 128;
 /// How often the work looks for a session that it holds up. Autovacuum gives way after `deadlock_timeout`, which is 1 s.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Postgres' own delay begins anew with each statement, so it never slows a series of small tables.
+/// Postgres resets the cost balance of `vacuum_cost_delay` for each statement, so the daemon itself must rest between small tables.
 const REST_PER_WORK: u32 = 3;
 const REST_MAX: Duration = Duration::from_secs(1);
 /// The limit for the statement on one table.

@@ -119,7 +119,7 @@ fn a_pause_of_the_controllers_own_host_counts_as_a_false_alarm() -> anyhow::Resu
     })
 }
 
-/// The other two hosts stand still, so that nobody replaces the leader.
+/// The test freezes both standbys' hosts with SIGSTOP, so no controller can promote a standby.
 #[test]
 fn a_cut_off_leader_that_was_not_replaced_serves_again_without_a_restart() -> anyhow::Result<()> {
     let mut setup = LabSetup::with_real_timers();
@@ -144,7 +144,7 @@ mod long {
 
     /// The patience is fixed, so that no pause profits from an earlier one. `PAUSES` gives another number.
     #[test]
-    #[ignore = "takes a quarter of an hour on a quiet machine"]
+    #[ignore = "takes about seven minutes, and needs a quiet machine"]
     fn two_hundred_pauses_and_cuts_of_up_to_two_and_a_half_seconds_change_nothing() -> anyhow::Result<()> {
         let count: u64 = std::env::var("PAUSES").map_or(Ok(200), |text| text.parse())?;
         in_lab(LabSetup::with_real_timers(), async |bed| {
