@@ -2,10 +2,12 @@
 
 use crate::support::*;
 use pgstead_replication::instance::{CollationScan, ObjectsWanted, OwnLogins, PasswordsSeen};
+use pgstead_replication::proc::Stat;
 use pgstead_types::Secret;
 use pgstead_types::objects::ObjectsAsked;
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::report::service::Logins;
+use rustix::process::Signal;
 
 /// Generates `ALTER DATABASE ... SET` statements for every setting that a database can have: each enum value, each numeric bound, and
 /// harmful strings. Consecutive statements change different settings.
@@ -186,6 +188,35 @@ async fn a_cluster_without_the_postgres_database_is_still_managed() {
     again.instance.hold_clients().await.unwrap();
     again.instance.open_clients().await.unwrap();
     leader.app().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_login_that_has_got_its_lock_and_has_not_run_since_makes_no_primary_unresponsive() {
+    let cluster = Cluster::new();
+    let leader = cluster.leader(1, &[], 0).await;
+    let admin = leader.admin().await;
+    admin.batch_execute("BEGIN; LOCK pg_db_role_setting").await.unwrap();
+    let release = async {
+        let waiting = "SELECT coalesce(string_agg(pid::text, ' '), '') FROM pg_locks WHERE NOT granted";
+        let waits_and_sleeps = async || {
+            let seen = leader.reopened().await.instance.probe().await;
+            matches!(seen, PostgresSeen::Unresponsive { why } if why.contains("lock")).then_some(())
+        };
+        until("a login waits", async || (!value(&admin, waiting).await.is_empty()).then_some(())).await;
+        until("the probe sees it", waits_and_sleeps).await;
+        let pids = value(&admin, waiting).await;
+        let logins = Vec::from_iter(pids.split(' ').filter_map(|pid| Stat::read(pid.parse().unwrap())));
+        let signal_all = |signal| logins.iter().for_each(|login| _ = login.id().signal(signal).unwrap());
+        signal_all(Signal::STOP);
+        let is_stopped = |login: &Stat| Stat::read(login.pid).is_none_or(|now| now.state == 'T');
+        until("the logins are stopped", async || logins.iter().all(is_stopped).then_some(())).await;
+        admin.batch_execute("ROLLBACK").await.unwrap();
+        let seen = leader.reopened().await.instance.probe().await;
+        signal_all(Signal::CONT);
+        seen
+    };
+    let (_, seen) = tokio::join!(leader.admin(), release);
+    assert!(matches!(seen, PostgresSeen::Primary(_)), "{seen:?}");
 }
 
 #[tokio::test]

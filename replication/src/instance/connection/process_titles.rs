@@ -35,10 +35,12 @@ fn waiting_login(title: &str) -> Option<&str> {
 
 /// Whether a login waits for a lock that stops logins to `database`. The authentication reads only shared catalogs.
 pub fn is_waiting_login(title: &str, database: &str) -> bool {
-    waiting_login(title).is_some_and(|activity| {
-        activity.ends_with(" authentication")
-            || (activity.ends_with(" startup") && activity.contains(&format!(" {database} ")))
-    })
+    // The title has the role, the database and the peer. The role may have the name of another database.
+    let starts_in_database = |activity: &str| {
+        let before_peer = activity.strip_suffix(" startup").and_then(|login| login.rsplit_once(' '));
+        before_peer.is_some_and(|(names, _)| names.ends_with(&format!(" {database}")))
+    };
+    waiting_login(title).is_some_and(|activity| activity.ends_with(" authentication") || starts_in_database(activity))
 }
 
 /// Whether the title is that of a client's backend, `<role> <database> <host>(<port>) …`, or of a parallel worker.
@@ -133,6 +135,7 @@ mod tests {
             ("ann other 10.0.0.7(41022) authentication waiting  ", true, true),
             ("ann app [local] startup waiting", true, true),
             ("ann other [local] startup waiting", false, true),
+            ("app other [local] startup waiting", false, true),
             ("ann app [local] authentication", false, true),
             ("ann app [local] SELECT waiting", false, false),
             ("startup waiting", false, false),

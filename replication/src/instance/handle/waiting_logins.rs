@@ -13,7 +13,9 @@ impl Instance {
     pub(crate) async fn logins_wait_for_lock(&self, database: &str) -> bool {
         let Ok(Some(status)) = self.guard_status().await else { return false };
         let children = status.postmaster.map(|postmaster| proc::child_pids(postmaster.pid)).unwrap_or_default();
-        children.into_iter().any(|pid| process_titles::is_waiting_login(&process_titles::title_of(pid), database))
+        // A login that has got its lock keeps the title until it runs again, but it no longer sleeps. So the state is read first.
+        let sleeping = children.into_iter().filter(|pid| proc::Stat::read(*pid).is_some_and(|stat| stat.state == 'S'));
+        sleeping.map(process_titles::title_of).any(|title| process_titles::is_waiting_login(&title, database))
     }
 
     /// Whether pgstead's own logins wait for a lock.
