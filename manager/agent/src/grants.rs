@@ -4,7 +4,7 @@ use pgstead_types::Tick;
 use pgstead_types::lease::LeaseGrant;
 use std::time::Duration;
 
-/// A lease that this node holds. It runs from the moment when the node sent the report that asked for it.
+/// A lease that this node holds. It runs from the moment when the node sent its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HeldLease {
     pub asked: Tick,

@@ -13,6 +13,7 @@ pub mod hand_over;
 mod leader;
 pub mod lease;
 mod promise;
+pub mod renewal;
 mod standby;
 mod upgrade;
 pub mod wal_budget;

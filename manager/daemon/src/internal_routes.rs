@@ -13,7 +13,7 @@ use crate::controller::ReportRefused;
 use crate::controller::signs_of_life::{LISTEN, Listener};
 use crate::error_chain::chain;
 use crate::images::{self, LayerRequest};
-use crate::lease::{REFUSE_ELECTIONS, RefusalQueues};
+use crate::lease::{REFUSE_ELECTIONS, RENEW, RefusalQueues};
 use crate::member::settings_check::{CHECK_SETTINGS, CHECK_SOURCE};
 use crate::member::{copy_rate, fetch_delta, fetch_wal, followers, near_copy, own_archive, timeline_start, warm_cache};
 use crate::member_state::latest_reports::Reports;
@@ -87,6 +87,7 @@ fn among_nodes(handlers: Handlers<Internal>) -> Handlers<Internal> {
             call.only_from(Some(announced.id))?;
             record_node(&node.backend, announced).await
         })
+        .on(RENEW, |node, call, ()| async move { Ok(node.backend.controller.lease(call.caller).await) })
         .on(LISTEN, |node, call, question| async move { node.listener.answer(call.caller, question).await })
         .on(keepers::SIGN, |node, call, asked| async move {
             let now = node.backend.peers.clock().now();
@@ -332,8 +333,8 @@ async fn take_update(
 ) -> Response {
     let Some(node) = take_reports::admit(connection, &update) else { return forbidden() };
     let grant = match internal.backend.controller.receive(node, update, connection.id) {
-        Ok(receipt) if query.lease => internal.backend.controller.lease(receipt).await,
-        Ok(_) => None,
+        Ok(()) if query.lease => internal.backend.controller.lease(node).await,
+        Ok(()) => None,
         Err(why @ ReportRefused::NotController) => {
             return (StatusCode::MISDIRECTED_REQUEST, why.to_string()).into_response();
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long the task that delivers a report to the controller waits for the lease grant.
+/// How long a request for a lease waits for its grant.
 pub const GRANT_TIME_MAX: Duration = Duration::from_millis(2500);
 /// The limit of queued lease requests. It exceeds the size of any deployment, and a node whose request is dropped asks again.
 const LEASE_REQUESTS_MAX: usize = 8192;
@@ -35,16 +35,10 @@ pub enum ReportRefused {
     NeedsWhole(#[from] NeedsWholeReport),
 }
 
-/// Shows that the controller of one Raft term has taken a node's report.
-pub struct Receipt {
-    node: NodeId,
-    term: u64,
-}
-
 impl ControllerHandle {
     /// Takes a node's report. `connection` is the id of the connection that carried it, or 0 for the controller's own node.
-    pub fn receive(&self, node: NodeId, update: ReportUpdate, connection: u64) -> Result<Receipt, ReportRefused> {
-        let received = self.0.with_term(|term, now| -> Result<Receipt, ReportRefused> {
+    pub fn receive(&self, node: NodeId, update: ReportUpdate, connection: u64) -> Result<(), ReportRefused> {
+        let received = self.0.with_term(|term, now| -> Result<(), ReportRefused> {
             if term.agenda.on_update(node, update, now)? {
                 term.connections.insert(node, connection);
                 // The notice of a closed connection may overtake the last report on it.
@@ -52,7 +46,7 @@ impl ControllerHandle {
                     term.agenda.on_closed(node, now);
                 }
             }
-            Ok(Receipt { node, term: term.number })
+            Ok(())
         });
         received.ok_or(ReportRefused::NotController)?
     }
@@ -69,12 +63,12 @@ impl ControllerHandle {
         });
     }
 
-    /// Asks for a lease for the node that has just reported. `None` if no Raft quorum confirms this controller in time.
-    pub async fn lease(&self, receipt: Receipt) -> Option<LeaseGrant> {
+    /// Asks for a lease for a node. It needs no report of that node. `None` if no Raft quorum confirms this controller in time.
+    pub async fn lease(&self, node: NodeId) -> Option<LeaseGrant> {
         let (answer, granted) = oneshot::channel();
         self.0.with_term(move |term, _| {
-            if term.number == receipt.term && term.lease_requests.len() < LEASE_REQUESTS_MAX {
-                term.lease_requests.push((receipt.node, answer));
+            if term.lease_requests.len() < LEASE_REQUESTS_MAX {
+                term.lease_requests.push((node, answer));
             }
         })?;
         self.0.lease_wanted.notify_one();

@@ -79,6 +79,12 @@ impl Reports {
             .map(|report| self.complete(report))
     }
 
+    /// Whether the member's guard enforces a lease.
+    pub fn has_lease(&self, member: MemberId) -> bool {
+        let members = self.members.lock().expect("nothing panics while it holds the reports");
+        members.get(&member).is_some_and(|report| report.lease.is_some())
+    }
+
     fn beside(&self) -> MutexGuard<'_, BTreeMap<MemberId, Beside>> {
         self.beside.lock().expect("nothing panics while it holds the services")
     }

@@ -379,7 +379,7 @@ impl<'a> Services<'a> {
         Ok(tasks::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
     }
 
-    /// Starts the hooks' task, and the one that sends this node's reports to the controller. It consumes `self`, so that from here on only
+    /// Starts the hooks' task, and those that send reports and requests for leases to the controller. It consumes `self`, so that from here on only
     /// the running tasks hold handles to the daemon's services.
     pub fn start_reporter(self, session: u64, stop: &Stop) {
         let hooks = Hooks::new(&self.host.config.hooks.directory, self.host.identity.node);
@@ -387,6 +387,14 @@ impl<'a> Services<'a> {
         let server_logs = crate::server_logs::ServerLogs::default();
         let (run, kept) = (self.host.layout.run(), self.host.layout.server_logs());
         tasks::spawn(server_logs.clone().run(self.consensus.clone(), run, kept, stop.clone()));
+        let renewer = crate::lease::Renewer {
+            consensus: self.consensus.clone(),
+            controller: self.controller.clone(),
+            peers: self.peers.clone(),
+            reports: self.reports.clone(),
+            leases: self.leases.clone(),
+        };
+        tasks::spawn(renewer.run(stop.clone()));
         let reporter = Reporter {
             server_logs,
             hooks,

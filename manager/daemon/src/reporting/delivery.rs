@@ -1,4 +1,4 @@
-//! Delivers this node's reports to the controller, and takes the lease grants from the answers.
+//! Delivers this node's reports to the controller. While a daemon of an older build may be the controller, they also ask for leases.
 
 use super::stream::{ReportStream, Unanswered};
 use crate::controller::{ControllerHandle, GRANT_TIME_MAX};
@@ -8,9 +8,7 @@ use crate::network::reachability::Reachability;
 use crate::network::report_lines::Answer;
 use crate::tasks;
 use http::StatusCode;
-use pgstead_agent::lease::renews_lease;
-use pgstead_types::lease::LeaseGrant;
-use pgstead_types::record::{FLEET, OPERATOR, Record};
+use pgstead_types::record::{FLEET, OPERATOR, Record, SITES};
 use pgstead_types::report::NodeReport;
 use pgstead_types::report::update::{ReportEncoder, ReportUpdate, UPDATE_PATH, awaits_positions, calc_gauge_pause};
 use pgstead_types::{NodeId, Tick};
@@ -79,31 +77,32 @@ impl Delivery {
     /// Returns false if the report is known not to have arrived.
     pub async fn send(self: &Arc<Self>, report: NodeReport, leader: NodeId, record: &Record) -> bool {
         let sent = Tick::now();
-        let wants_lease = asks_for_lease(record, &report);
-        let asks = || wants_lease && self.leases.is_due(sent, record.base_lease());
+        let is_counted = |member| report.members.iter().any(|seen| seen.member == member && seen.lease.is_some());
+        let asks =
+            !record.has_format(SITES) && self.leases.renewal().try_ask(record, (report.node, leader), sent, is_counted);
         let this = self.clone();
         if leader == report.node {
             let update = self.encode(report, record, sent);
             let sequence = update.sequence();
-            let Ok(receipt) = self.controller.receive(leader, update, 0) else {
-                self.encoder().on_refused(sequence);
-                return false;
-            };
-            self.encoder().on_accepted(sequence);
-            if asks() {
-                tasks::spawn(async move { this.take(sent, this.controller.lease(receipt).await) });
+            let received = self.controller.receive(leader, update, 0);
+            if asks {
+                tasks::spawn(async move { this.leases.on_answer(sent, this.controller.lease(leader).await) });
             }
-            return true;
+            match received {
+                Ok(()) => self.encoder().on_accepted(sequence),
+                Err(_) => self.encoder().on_refused(sequence),
+            }
+            return received.is_ok();
         }
         let Some(mut request) = self.request(report, leader, record, sent) else { return false };
-        if asks() {
+        if asks {
             // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
             request.asks_for_lease = true;
             request.limit += GRANT_TIME_MAX;
             let holds_next = request.holds_next;
             let asking = tasks::spawn(async move {
                 let answer = this.post(request).await;
-                this.take(sent, answer.as_ref().and_then(|answer| answer.grant));
+                this.leases.on_answer(sent, answer.as_ref().and_then(|answer| answer.grant));
                 if answer.is_none() {
                     this.retry().await;
                 }
@@ -220,18 +219,4 @@ impl Delivery {
         tokio::time::sleep(RETRY).await;
         self.again.notify_one();
     }
-
-    /// Stores the controller's answer to a lease request. A granted lease runs from the time at which the report was sent.
-    fn take(&self, sent: Tick, grant: Option<LeaseGrant>) {
-        match grant {
-            Some(grant) => self.leases.granted(grant, sent),
-            None => self.leases.was_not_granted(),
-        }
-    }
-}
-
-/// Whether this node hosts a leader that needs its lease renewed. Other nodes ask for no lease.
-fn asks_for_lease(record: &Record, report: &NodeReport) -> bool {
-    let counted = |member| report.members.iter().any(|seen| seen.member == member && seen.lease.is_some());
-    record.clusters_on(report.node).any(|(cluster, member)| renews_lease(cluster, member.id, counted(member.id)))
 }

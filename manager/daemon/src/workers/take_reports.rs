@@ -72,7 +72,7 @@ async fn take_all(
                 && !backend.consensus.record().removed_nodes.contains(node)
         };
         let (node, sequence) = (admit(&connection, &update).filter(is_accepted)?, update.sequence());
-        let receipt = backend.controller.receive(node, update, connection.id).ok()?;
+        backend.controller.receive(node, update, connection.id).ok()?;
         if wants == WANTS_RECEIPT {
             answers.send(answer(&backend, sequence, None)).await.ok()?;
         } else if wants == WANTS_LEASE {
@@ -80,7 +80,7 @@ async fn take_all(
             let place = answers.clone().reserve_owned().await.ok()?;
             let backend = backend.clone();
             leases.spawn(async move {
-                let grant = backend.controller.lease(receipt).await;
+                let grant = backend.controller.lease(node).await;
                 place.send(answer(&backend, sequence, grant));
             });
         }

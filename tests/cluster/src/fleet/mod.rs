@@ -4,6 +4,7 @@
 //! reports. Its Postgres is a model whose steps take no time, so the figures are those of the control plane alone.
 
 mod connection;
+mod controller_line;
 mod host;
 mod node;
 mod postgres;
@@ -176,6 +177,23 @@ impl Fleet {
         let mut world = self.world();
         world.holds.copies = holds;
         world.wake(&Vec::from_iter(self.running.keys().copied()));
+    }
+
+    /// Keeps all reports from the controller, as one does that is far behind with them.
+    pub fn hold_reports(&self) {
+        self.world().holds.reports = true;
+    }
+
+    /// Waits until every worker that leads a cluster has got this many more leases.
+    pub async fn wait_for_leases(&self, count: usize) -> anyhow::Result<()> {
+        let leading = Vec::from_iter(self.leaders().into_iter().filter(|(_, led)| *led > 0).map(|(worker, _)| worker));
+        ensure!(!leading.is_empty(), "no worker leads a cluster");
+        self.world().grants.clear();
+        self.wait_for("the leases are renewed", |world| {
+            let has_enough = |worker| world.grants.get(worker).is_some_and(|granted| *granted >= count);
+            if leading.iter().all(has_enough) { Ok(()) } else { Err(format!("{:?}", world.grants)) }
+        })
+        .await
     }
 
     /// Waits for this many unfinished copies, and returns the source and the target worker of all.

@@ -5,6 +5,7 @@
 //! and asks the agent about a steady member only when its cluster has changed.
 
 use super::connection::{Connection, Identity, Keeper};
+use super::controller_line::{self, ControllerLine};
 use super::host;
 use super::report_stream::ReportStream;
 use super::world::World;
@@ -12,7 +13,7 @@ use anyhow::{Context, ensure};
 use http_body_util::BodyExt;
 use pgstead_agent::grants::Grants;
 use pgstead_agent::lease::leads_under_lease;
-use pgstead_types::lease::{LeaseGrant, LeaseTimes};
+use pgstead_agent::renewal::Renewal;
 use pgstead_types::record::excerpt::{self, ControllerSeen, FrameKind, FrameReader, OwnChange, Subscription};
 use pgstead_types::record::{FORM, Record};
 use pgstead_types::report::update::{ReportEncoder, UPDATE_PATH, awaits_positions, calc_gauge_pause};
@@ -32,7 +33,6 @@ const RETRY: Duration = Duration::from_millis(100);
 const SEND_TIMEOUT: Duration = Duration::from_millis(700);
 /// A whole report may take this much longer for each node of the deployment.
 const WHOLE_TIMEOUT_PER_NODE: Duration = Duration::from_millis(3);
-const GRANT_TIMEOUT: Duration = Duration::from_millis(2500);
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_millis(2500);
 const ON_CONTROLLER_MAX: Duration = Duration::from_secs(30);
@@ -47,6 +47,9 @@ pub(super) struct Daemon {
     keepers: Arc<[Keeper]>,
     world: Arc<Mutex<World>>,
     wake: Arc<Notify>,
+    line: ControllerLine,
+    /// Tells the renewal that the record or the controller has changed.
+    renew: Notify,
     session: u64,
     state: Mutex<State>,
 }
@@ -63,13 +66,11 @@ struct State {
     sequence: u64,
     lease_end: Option<Tick>,
     granted: Grants,
-    lease_asked_at: Option<Tick>,
+    renewal: Renewal,
     written_at: Tick,
     written_bytes: u64,
     pool_checked_at: Option<Tick>,
     usage: Option<(Tick, Arc<NodeUsage>)>,
-    /// Whether a member leads under a lease.
-    leads: bool,
     /// Whether the controller has accepted a request since the last stream began.
     may_stream: bool,
     /// The sequence numbers of the encoder's last message, and of the newest one that the controller has accepted.
@@ -109,14 +110,6 @@ impl State {
         self.accepted = self.accepted.max(sequence);
     }
 
-    fn asks_for_lease(&mut self, now: Tick) -> bool {
-        let is_due = self.lease_asked_at.is_none_or(|at| now.since(at) >= LeaseTimes::default().renew_after());
-        if is_due && self.leads {
-            self.lease_asked_at = Some(now);
-        }
-        is_due && self.leads
-    }
-
     /// Counts a lease that has ended, and takes a granted one.
     fn keep_lease(&mut self, world: &Mutex<World>, now: Tick) {
         let had_lease = self.lease_end.is_some();
@@ -143,10 +136,7 @@ struct Message {
     sequence: u64,
     term: u64,
     limit: Duration,
-    made_at: Tick,
-    asks_for_lease: bool,
     is_encoded: bool,
-    is_whole: bool,
 }
 
 fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -156,15 +146,45 @@ fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Daemon {
     pub fn new(index: usize, identity: Arc<Identity>, keepers: Arc<[Keeper]>, world: Arc<Mutex<World>>) -> Arc<Self> {
         let (wake, session) = (lock(&world).wakers[index].clone(), uuid::Uuid::now_v7().as_u64_pair().1);
-        Arc::new(Self { index, identity, keepers, world, wake, session, state: Mutex::default() })
+        let (line, renew) = (ControllerLine::new(identity.clone()), Notify::new());
+        Arc::new(Self { index, identity, keepers, world, wake, line, renew, session, state: Mutex::default() })
     }
 
     /// Dropping the future closes the node's connections.
     pub async fn run(self: Arc<Self>) -> Infallible {
+        let mut renewing = JoinSet::new();
+        renewing.spawn_on(self.clone().keep_renewing(), controller_line::thread());
         tokio::select! {
             never = self.keep_subscribed() => never,
             never = self.keep_reporting() => never,
         }
+    }
+
+    async fn keep_renewing(self: Arc<Self>) -> Infallible {
+        let mut requests = JoinSet::new();
+        loop {
+            while requests.try_join_next().is_some() {}
+            let check_every = {
+                let (state, sent) = (&mut *lock(&self.state), Tick::now());
+                state.keep_lease(&self.world, sent);
+                if let Some(to) = self.keepers.iter().find(|keeper| Some(keeper.node) == state.controller.node)
+                    && state.renewal.try_ask(&state.record, (self.identity.node, to.node), sent, |_| false)
+                {
+                    requests.spawn(self.clone().ask_for_lease(to.clone(), sent));
+                }
+                Renewal::calc_check_every(&state.record)
+            };
+            let _ = timeout(check_every, self.renew.notified()).await;
+        }
+    }
+
+    async fn ask_for_lease(self: Arc<Self>, to: Keeper, sent: Tick) {
+        let grant = self.line.ask_for_lease(&to).await;
+        let mut state = lock(&self.state);
+        let Some(grant) = grant else { return state.renewal.on_not_granted(sent) };
+        state.granted.add(grant, sent, Tick::now());
+        state.keep_lease(&self.world, Tick::now());
+        *lock(&self.world).grants.entry(self.index).or_default() += 1;
     }
 
     async fn keep_subscribed(&self) -> Infallible {
@@ -236,6 +256,7 @@ impl Daemon {
             state.encoder.restart();
             state.calm_until = None;
             self.wake.notify_one();
+            self.renew.notify_one();
         }
         if mark.controller.node.is_some() && mark.controller.term > world.controller.term {
             world.controller = mark.controller.clone();
@@ -245,6 +266,7 @@ impl Daemon {
         }
         let Some(own) = own else { return Ok(()) };
         state.apply_own(&own, self.identity.node);
+        self.renew.notify_one();
         for event in own.part.events.iter().filter(|event| event.kind == "leader_confirmed") {
             let cluster = event.cluster.and_then(|id| state.record.clusters.get(&id));
             let Some((id, leader)) = cluster.and_then(|held| Some((held.id, held.leadership.leader()?))) else {
@@ -275,7 +297,7 @@ impl Daemon {
     }
 
     async fn report(self: &Arc<Self>, held: &mut Option<Link>, tasks: &mut JoinSet<()>) -> anyhow::Result<()> {
-        lock(&self.state).keep_lease(&self.world, Tick::now());
+        ensure!(!lock(&self.world).holds.reports, "the reports are held");
         let heartbeat = self.try_heartbeat();
         let controller = lock(&self.state).controller.node;
         let is_linked = held.as_ref().zip(controller).is_some_and(|(link, to)| link.connection.is_open_to(to));
@@ -289,7 +311,7 @@ impl Daemon {
             Some(link) => link,
             None => {
                 lock(&self.state).may_stream = false;
-                Link { connection: timeout(FIRST_BYTES_TIMEOUT, self.identity.connect(to)).await??, stream: None }
+                Link { connection: self.line.connection(to).await?, stream: None }
             }
         };
         link.stream.take_if(|stream| stream.has_ended());
@@ -300,59 +322,33 @@ impl Daemon {
         }
         let (link, message) =
             (held.insert(link).clone(), heartbeat.map_or_else(|| self.encode(self.observe_members()), Ok)?);
-        if !message.asks_for_lease {
-            return self.deliver(link, message).await;
-        }
-        let (this, is_whole) = (self.clone(), message.is_whole);
-        let asking = async move {
-            if this.deliver(link, message).await.is_err() {
-                lock(&this.state).lease_asked_at = None;
-                sleep(RETRY).await;
-                this.wake.notify_one();
-            }
-        };
-        if is_whole {
-            asking.await;
-        } else {
-            tasks.spawn(asking);
-        }
-        Ok(())
+        self.deliver(link, message).await
     }
 
     async fn deliver(&self, link: Link, message: Message) -> anyhow::Result<()> {
         lock(&self.world).counts.report_bytes += message.json.len() as u64;
-        let limit = if message.asks_for_lease { message.limit + GRANT_TIMEOUT } else { message.limit };
-        let grant = match link.stream {
+        match link.stream {
             Some(stream) => {
-                let Some(answered) = stream.send(&message.json, message.sequence, message.asks_for_lease)? else {
-                    return Ok(());
-                };
+                let Some(answered) = stream.send(&message.json, message.sequence)? else { return Ok(()) };
                 // The next reports arrive behind this one, so they build on it even if its answer is late.
-                let answer = timeout(limit, answered).await;
+                let answer = timeout(message.limit, answered).await;
                 if answer.is_err() && message.is_encoded {
                     lock(&self.state).on_accepted(message.sequence);
                 }
-                answer??
+                answer??;
             }
-            None => timeout(limit, self.post(link.connection, &message)).await??,
-        };
-        let mut state = lock(&self.state);
+            None => timeout(message.limit, self.post(link.connection, &message)).await??,
+        }
         if message.is_encoded {
-            state.on_accepted(message.sequence);
+            lock(&self.state).on_accepted(message.sequence);
         }
         lock(&self.world).heard_in.insert(self.index, (message.term, Tick::now()));
-        if message.asks_for_lease {
-            let grant = grant.context("no lease is granted")?;
-            state.granted.add(grant, message.made_at, Tick::now());
-            state.keep_lease(&self.world, Tick::now());
-        }
         Ok(())
     }
 
-    async fn post(&self, mut connection: Connection, message: &Message) -> anyhow::Result<Option<LeaseGrant>> {
-        let path = if message.asks_for_lease { format!("{UPDATE_PATH}?lease=true") } else { UPDATE_PATH.to_string() };
-        let (head, body) = connection.post(&path, message.json.clone()).await?.into_parts();
-        let body = body.collect().await?.to_bytes();
+    async fn post(&self, mut connection: Connection, message: &Message) -> anyhow::Result<()> {
+        let (head, body) = connection.post(UPDATE_PATH, message.json.clone()).await?.into_parts();
+        body.collect().await?;
         let mut state = lock(&self.state);
         if head.status == hyper::StatusCode::CONFLICT {
             state.encoder.on_refused(message.sequence);
@@ -360,7 +356,7 @@ impl Daemon {
         }
         ensure!(head.status.is_success(), "the controller answers {}", head.status);
         state.may_stream = true;
-        Ok(serde_json::from_slice(&body).ok())
+        Ok(())
     }
 
     /// The message of the encoder for a report in which only paced gauges have changed.
@@ -376,10 +372,7 @@ impl Daemon {
             sequence,
             term: state.controller.term,
             limit: SEND_TIMEOUT,
-            made_at: now,
-            asks_for_lease: state.asks_for_lease(now),
             is_encoded: false,
-            is_whole: false,
         })
     }
 
@@ -421,8 +414,7 @@ impl Daemon {
                 Err(why) => _ = world.failure.get_or_insert(why.to_string()),
             }
         }
-        state.leads = state.held.iter().any(|held| held.needs_lease);
-        if !state.leads {
+        if !state.held.iter().any(|held| held.needs_lease) {
             (state.lease_end, state.granted) = (None, Grants::default());
         }
     }
@@ -439,7 +431,6 @@ impl Daemon {
         if is_pool_due {
             state.pool_checked_at = Some(now);
         }
-        let asks_for_lease = state.asks_for_lease(now);
         let awaits =
             |seen: &MemberReport| state.held.iter().any(|held| held.member == seen.member && held.steady_at.is_none());
         let is_awaited = members.iter().any(awaits);
@@ -486,10 +477,7 @@ impl Daemon {
             sequence: state.sequence,
             term: state.controller.term,
             limit: SEND_TIMEOUT + WHOLE_TIMEOUT_PER_NODE * nodes,
-            made_at: now,
-            asks_for_lease,
             is_encoded: true,
-            is_whole: update.is_whole(),
         })
     }
 }

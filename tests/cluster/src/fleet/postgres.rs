@@ -26,6 +26,7 @@ struct Instance {
 pub(super) struct Holds {
     pub copies: bool,
     pub initdb: bool,
+    pub reports: bool,
 }
 
 impl Holds {

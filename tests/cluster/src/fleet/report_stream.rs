@@ -5,7 +5,6 @@ use anyhow::Context;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use pgstead_types::Tick;
-use pgstead_types::lease::LeaseGrant;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -25,7 +24,7 @@ pub(super) struct ReportStream {
 
 #[derive(Default)]
 struct State {
-    waiting: BTreeMap<u64, oneshot::Sender<Option<LeaseGrant>>>,
+    waiting: BTreeMap<u64, oneshot::Sender<()>>,
     receipt_asked_at: Tick,
     has_ended: bool,
 }
@@ -55,18 +54,11 @@ impl ReportStream {
         lock(&self.state).has_ended
     }
 
-    /// Returns the future answer with its lease, unless the report is a heartbeat that needs none.
-    pub fn send(
-        &self,
-        json: &[u8],
-        sequence: u64,
-        asks_for_lease: bool,
-    ) -> anyhow::Result<Option<oneshot::Receiver<Option<LeaseGrant>>>> {
+    /// Returns the future answer, unless the report is a heartbeat that needs none.
+    pub fn send(&self, json: &[u8], sequence: u64) -> anyhow::Result<Option<oneshot::Receiver<()>>> {
         let (mut state, now) = (lock(&self.state), Tick::now());
         let is_heartbeat = json.iter().filter(|byte| **byte == b':').nth(1).is_none();
-        let wants = if asks_for_lease {
-            b'L'
-        } else if is_heartbeat && now.since(state.receipt_asked_at) < RECEIPT_EVERY {
+        let wants = if is_heartbeat && now.since(state.receipt_asked_at) < RECEIPT_EVERY {
             b'-'
         } else {
             state.receipt_asked_at = now;
@@ -90,10 +82,9 @@ async fn take_answers(answers: hyper::Response<hyper::body::Incoming>, state: &M
             let answer: serde_json::Value = serde_json::from_slice(&unread[..end])?;
             unread.drain(..=end);
             let sequence = answer["sequence"].as_u64().context("an answer has no sequence number")?;
-            let grant: Option<LeaseGrant> = serde_json::from_value(answer["grant"].clone())?;
             let waiting = lock(state).waiting.remove(&sequence);
             if let Some(waiting) = waiting {
-                let _ = waiting.send(grant);
+                let _ = waiting.send(());
             }
         }
     }

@@ -27,6 +27,8 @@ pub(super) struct World {
     pub controller: ControllerSeen,
     /// The keeper whose stream each node follows.
     pub streams_from: BTreeMap<usize, NodeId>,
+    /// How many leases each node has got.
+    pub grants: HashMap<usize, usize>,
     /// The time in the entry that last confirmed a leader of each cluster, and that leader.
     pub confirmations: HashMap<ClusterId, (WallTime, MemberId)>,
     /// Set while a measurement needs it, because it is costly.

@@ -76,6 +76,19 @@ async fn simulated_workers_write_without_an_entry_and_survive_the_loss_of_a_zone
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn simulated_workers_keep_their_leases_while_no_report_reaches_the_controller() -> anyhow::Result<()> {
+    let mut fleet = Fleet::start().await?;
+    fleet.join(18).await?;
+    fleet.create(0..6).await?;
+    fleet.wait_for_leases(1).await?;
+    fleet.hold_reports();
+    // Seven renewals take longer than one lease.
+    fleet.wait_for_leases(7).await?;
+    assert_eq!(fleet.counts().ended_leases, 0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn simulated_workers_replace_a_lost_zone_with_few_copies_at_a_time() -> anyhow::Result<()> {
     let mut fleet = Fleet::start().await?;
     fleet.join(18).await?;
