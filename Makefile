@@ -261,7 +261,7 @@ bench-logins: ## Measure logins per second through a gateway, with channel bindi
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" $(BENCH) logins
 
 .PHONY: bench-gateway
-bench-gateway: ## Measure the gateway beside direct connections, PgBouncer and HAProxy (PARTS=selects,memory,pauses for some)
+bench-gateway: ## Measure the gateway beside direct connections, PgBouncer and HAProxy (PARTS=selects,memory,pauses,schema for some)
 	@scripts/setup.sh build postgres
 	$(BUILD_BENCH)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" scripts/bench-gateway.sh $(BENCH) gateway

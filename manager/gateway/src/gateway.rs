@@ -64,6 +64,7 @@ impl Gateway {
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
             catalogs,
+            notifiers: Default::default(),
             trusted_logins: Default::default(),
             wakes: Default::default(),
             wrong_passwords: Default::default(),

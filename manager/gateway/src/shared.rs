@@ -5,6 +5,7 @@ use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
 use crate::connections::cuts::Cuts;
+use crate::connections::notifiers::Notifiers;
 use crate::http_backends::HttpBackends;
 use crate::login::lookup::Verifiers;
 use crate::login::trusted::TrustedLogins;
@@ -53,6 +54,7 @@ pub struct Shared {
     pub byte_rates: ByteRates,
     pub verifiers: Verifiers,
     pub catalogs: Arc<Catalogs>,
+    pub notifiers: Notifiers,
     pub trusted_logins: TrustedLogins,
     pub wrong_passwords: WrongPasswords,
     pub wakes: crate::wakes::Wakes,

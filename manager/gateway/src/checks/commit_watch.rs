@@ -4,15 +4,29 @@
 //! It withholds everything from a notice whose routine field is `SyncRepWaitForLSN` onwards. While a forwarded cancel request may still
 //! take effect, it also withholds every success that may be a commit (see `transaction`). That period starts with the request's first byte,
 //! because connecting to the member takes longer than many statements. The client's next request waits until the cancel has ended, so that
-//! the cancel cannot hit it.
+//! the cancel cannot hit it. An earlier statement of a batch is no commit, which the next message shows.
 //! A wait that is cancelled by other means (`pg_cancel_backend`, a timeout in a procedure that commits) is missed if `client_min_messages`
 //! hides the warning. Such commits are found in the server log.
 
-use super::transaction::Transaction;
+use super::transaction::{Transaction, commits_by_itself};
 use crate::protocol::messages::Parameters;
+use crate::protocol::wire::{error_field, split_message};
 
 /// The routine that Postgres names in the warning; the one field that is neither translated nor configurable.
 const ROUTINE: &[u8] = b"SyncRepWaitForLSN";
+
+/// A doubtful success is withheld if this many bytes of notices follow it.
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+
+/// Whether a doubtful success belongs to a statement after which its implicit transaction goes on. It is then no commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum InBatch {
+    Yes,
+    No,
+    /// An error follows. It could be that of a second cancel after a commit, so the client gets only the error.
+    Fails,
+    NotYetKnown,
+}
 
 /// Why a success was withheld.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,6 +121,31 @@ impl CommitWatch {
     pub fn on_command_complete(&mut self, tag: &[u8]) -> Result<(), Withheld> {
         let may_commit = self.transaction.on_command_complete(tag);
         if may_commit && self.is_suspect() { Err(Withheld::CancelInFlight) } else { Ok(()) }
+    }
+
+    /// Judges a CommandComplete before [`Self::on_command_complete`] gets it. It answers a message of the type `to`.
+    /// `following` has the server's later bytes.
+    pub fn judge_batch(&self, tag: &[u8], to: u8, following: &[u8]) -> InBatch {
+        if !self.is_suspect() || !self.transaction.clone().on_command_complete(tag) || commits_by_itself(tag, to) {
+            return InBatch::No;
+        }
+        // The commit needs a Sync, and the client may wait for this answer before it sends one.
+        if to == b'E' && self.ready >= self.sent {
+            return InBatch::Yes;
+        }
+        let mut rest = following;
+        loop {
+            match (rest.first(), split_message(rest)) {
+                (Some(b'Z'), _) => return InBatch::No,
+                (_, Some((b'N' | b'A' | b'S' | b'3', _, tail))) => rest = tail,
+                (_, Some((b'E', body, _))) if error_field(body, b'V') == Some(b"ERROR") => return InBatch::Fails,
+                (None | Some(b'N' | b'A' | b'S' | b'3' | b'E'), None) if following.len() < AHEAD_BYTES_MAX => {
+                    return InBatch::NotYetKnown;
+                }
+                (None | Some(b'N' | b'A' | b'S' | b'3' | b'E'), _) => return InBatch::No,
+                _ => return InBatch::Yes,
+            }
+        }
     }
 
     /// A ParameterStatus came: a name and a value, each with a zero at its end.

@@ -8,7 +8,7 @@
 //! Statements in a Simple Query".
 
 /// The state of the current transaction, as inferred from the server's messages.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Transaction {
     /// Certainly in a block, which lasts only by `COMMIT` or `PREPARE TRANSACTION`.
     in_block: bool,
@@ -70,6 +70,20 @@ impl Transaction {
         let may_commit = self.uncommitted && !in_block;
         *self = if in_block { Self::IN_BLOCK } else { Self::OUTSIDE };
         may_commit
+    }
+}
+
+/// Whether a command with this tag may commit although its request goes on. `to` is the type of the client's message.
+/// Several statements in a Query form a block. An Execute of DDL, `CALL` or `DO` may commit at once.
+pub fn commits_by_itself(tag: &[u8], to: u8) -> bool {
+    let first_word = tag.split(|byte| *byte == b' ').next().unwrap_or_default();
+    match to {
+        b'Q' => matches!(first_word, b"COMMIT" | b"ROLLBACK") || tag == b"PREPARE TRANSACTION",
+        b'E' => !matches!(
+            first_word,
+            b"SELECT" | b"INSERT" | b"UPDATE" | b"DELETE" | b"MERGE" | b"COPY" | b"FETCH" | b"SET"
+        ),
+        _ => true,
     }
 }
 

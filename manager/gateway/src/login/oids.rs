@@ -9,6 +9,8 @@ pub struct Oids {
     pub database: Oid,
     /// A hash of the settings that `ALTER ROLE` and `ALTER DATABASE` have stored for this login.
     pub defaults: i64,
+    /// A login runs the user's code, so no backend may serve a client that it was not opened for.
+    pub has_login_trigger: bool,
 }
 
 impl Oids {

@@ -150,7 +150,7 @@ mod tests {
 
     fn login(began_ms: u64) -> Trusted {
         let (negotiation, parameters, began_at) = (Vec::new(), Parameters::default(), Tick::from_millis(began_ms));
-        let oids = Oids { role: 10, database: 5, defaults: 0 };
+        let oids = Oids { role: 10, database: 5, defaults: 0, has_login_trigger: false };
         Trusted { credential: Credential::Certificate, oids, negotiation, parameters, secret_bytes: 4, began_at }
     }
 

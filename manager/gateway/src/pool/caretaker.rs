@@ -1,26 +1,34 @@
-//! The one task of a pool. It ends waits that are over, closes idle backends, and audits backends that no client came back to.
-//! So a transaction needs no timer of its own. The task sleeps while its pool has no backend, and ends with the pool.
+//! The one task of a pool. It ends waits that are over, closes idle backends, audits backends that no client came back to, and reads a
+//! large catalog. So a transaction needs no timer of its own. The task sleeps while its pool has no backend, and ends with the pool.
 
-use super::queue::Idle;
+use super::queue::{Idle, Queue};
 use super::setup::Setup;
 use super::shared_backend::{Audit, SharedBackend};
 use super::slots::{Pool, Slot};
 use crate::routing_table::{Cluster, RouteTable};
-use crate::state::{self, Catalogs, Depth, Probing, Tracker};
-use pgstead_types::Tick;
+use crate::state::{self, Catalogs, Depth, ProbeError, Probing, Tracker};
 use pgstead_types::routes::sessions::LeaderPhase;
+use pgstead_types::{MemberId, Tick};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
 
 /// `pool_wait` is exact to within this time.
 const TICK: Duration = Duration::from_millis(100);
-/// An idle backend takes a connection slot, and prevents `DROP DATABASE`.
+/// An idle backend takes a connection slot.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// The limit in a pool without clients. `DROP DATABASE` and a copy of a template wait 5 s for the other backends to exit.
+const DESERTED_MAX: Duration = Duration::from_secs(2);
+/// Only a backend that was used this recently begins to read the catalog, so a pool at rest runs no query.
+const IN_USE: Duration = Duration::from_secs(1);
+/// The steps of one reader. They take a pass over some hundred thousand tables.
+const READER_STEPS_MAX: usize = 2048;
 
 pub struct Caretaker {
     pub routes: watch::Receiver<Arc<RouteTable>>,
     pub catalogs: Arc<Catalogs>,
+    pub reader: Option<JoinHandle<()>>,
 }
 
 impl Caretaker {
@@ -41,12 +49,13 @@ impl Caretaker {
     fn tend(&mut self, pool: &Arc<Pool>, now: Tick) -> bool {
         let cluster = self.routes.borrow_and_update().clusters.get(&pool.name.0).cloned();
         let size = cluster.as_ref().map_or(0, |cluster| pool.resize(cluster));
+        let idle_max = if pool.has_clients() { IDLE_MAX } else { DESERTED_MAX };
         let is_wanted = |idle: &Idle<Box<SharedBackend>>| {
             let target = &idle.backend.backend.target;
             let serves = |cluster: &Arc<Cluster>| {
                 cluster.still_serves(target) && !cluster.is_leaving(target) && !cluster.route.sessions.sleeps
             };
-            now.since(idle.since) < IDLE_MAX && cluster.as_ref().is_some_and(serves)
+            now.since(idle.since) < idle_max && cluster.as_ref().is_some_and(serves)
         };
         // A probe that the leader's stop interrupts would prove nothing.
         let may_audit = cluster.as_ref().is_some_and(|cluster| cluster.phase(now) != Some(LeaderPhase::Parking));
@@ -69,25 +78,50 @@ impl Caretaker {
             let slot = pool.slot(member);
             match &cluster {
                 Some(cluster) if is_wanted(&idle) && idle.backend.is_audit_due(now) && idle.backend.is_quiet() => {
-                    tokio::spawn(audit(pool.clone(), slot, idle, self.catalogs.clone(), cluster.clone()));
+                    tokio::spawn(audit(pool.clone(), slot, idle, cluster.clone()));
                 }
                 _ => slot.close(idle.backend),
             }
         }
+        if has_work && may_audit && self.reader.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.reader = self.try_start_reader(pool, now);
+        }
         has_work
+    }
+
+    fn try_start_reader(&self, pool: &Arc<Pool>, now: Tick) -> Option<JoinHandle<()>> {
+        let mut is_due = self.catalogs.has_long_pass((pool.name.0, &pool.name.2));
+        let (member, idle) = pool.queues().iter_mut().find_map(|(member, queue)| {
+            let picks = |idle: &Idle<Box<SharedBackend>>| now.since(idle.since) < IN_USE && std::mem::take(&mut is_due);
+            Some((*member, queue.take_idle(picks).pop()?))
+        })?;
+        Some(tokio::spawn(read_catalog(pool.clone(), (member, pool.slot(member)), idle, self.catalogs.clone())))
     }
 }
 
-async fn audit(
+/// Takes the steps of a long pass, until a client needs the backend.
+async fn read_catalog(
     pool: Arc<Pool>,
-    slot: Slot,
+    (member, slot): (MemberId, Slot),
     idle: Idle<Box<SharedBackend>>,
     catalogs: Arc<Catalogs>,
-    cluster: Arc<Cluster>,
 ) {
+    let (Idle { backend: mut shared, since, .. }, database) = (idle, (pool.name.0, pool.name.2.as_str()));
+    let is_wanted = || pool.queues().get(&member).is_some_and(Queue::has_waiting);
+    for _ in (0..READER_STEPS_MAX).take_while(|_| !is_wanted() && catalogs.has_long_pass(database)) {
+        match catalogs.check(&mut shared.backend, database, &mut Vec::new()).await {
+            Ok(_) => tokio::task::yield_now().await,
+            Err(ProbeError::Unknown | ProbeError::Unread) => break,
+            Err(ProbeError::Slow | ProbeError::Lost(_)) => return slot.abandon(shared.backend),
+        }
+    }
+    slot.give_back(shared, since);
+}
+
+async fn audit(pool: Arc<Pool>, slot: Slot, idle: Idle<Box<SharedBackend>>, cluster: Arc<Cluster>) {
     let Idle { backend: mut shared, since, .. } = idle;
     let mut tracker = Tracker::pooled(&shared.backend.parameters);
-    let probing = Probing { catalogs: &catalogs, cluster: &cluster, database: &pool.name.2, depth: Depth::Pool };
+    let probing = Probing { catalogs: None, cluster: &cluster, database: &pool.name.2, depth: Depth::Pool };
     let Ok(state) = state::probe(&mut shared.backend, &mut tracker, probing, &mut Vec::new()).await else {
         return slot.close(shared);
     };

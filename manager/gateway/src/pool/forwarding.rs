@@ -33,15 +33,24 @@ pub fn goes_to_leader(held: &[u8], names: &Names, needs_leader: impl Fn(&[u8]) -
 }
 
 /// Takes a recorded request back when a standby refuses it. A standby commits nothing, and gets no `VOLATILE` routine of a user, so the
-/// request has had no effect.
+/// request has had no effect. An error with a context comes from within a routine. The catalog has misjudged that one, so it may have acted.
 pub struct ReplayWrites;
 
 impl Tap for ReplayWrites {
     fn on_answer(&mut self, answer: &Answer<'_>) -> Reply {
         let routine = || answer.error_field(b'R').unwrap_or_default();
         let is_refused = answer.error_field(b'C').is_some_and(|code| is_refusal(code, routine()));
-        if is_refused && answer.can_replay { Reply::Replay } else { Reply::Pass }
+        if is_refused && answer.can_replay && answer.error_field(b'W').is_none_or(is_of_portal) {
+            Reply::Replay
+        } else {
+            Reply::Pass
+        }
     }
+}
+
+/// `log_parameter_max_length_on_error` gives errors the portal as their outermost context. A translated text counts as a routine's.
+fn is_of_portal(context: &[u8]) -> bool {
+    context.starts_with(b"unnamed portal ") || context.starts_with(b"portal \"")
 }
 
 /// Whether a standby gives this error because it is a standby. The text may be translated, so the code and the routine decide.

@@ -1,6 +1,6 @@
 //! Transaction pooling: backends that clients share between transactions, and the limits of roles.
 //! `queue` decides who is next, `reset` keeps one client's state from the next, and `statements` carries prepared statements.
-//! `session::pooled` drives all this for one client. What clients may rely on: `docs/connect/pooling.md`.
+//! `session::pooled` drives all this for one client. What clients may rely on: `docs/connect/gateway-contract.md`.
 
 mod caretaker;
 mod forwarding;
@@ -18,7 +18,7 @@ pub use forwarding::{ReplayWrites, goes_to_leader};
 pub use queue::{Kind, Request};
 pub use rate_limit::{RateLimit, RateLimits, Turn};
 pub use reset::Reset;
-pub use setup::{Folding, Setup};
+pub use setup::Setup;
 pub use shared_backend::{Audit, ResetError, SharedBackend, Tally, reports_the_same};
 pub use slots::{Granted, Pool, PoolName, Slot};
 pub use statements::{Context, Shelf, Statements, Translator};
@@ -58,7 +58,7 @@ impl Pools {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = pools.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
             let pool = Arc::new(Pool::new(name.clone(), self.suspects.clone()));
-            let caretaker = Caretaker { routes: self.routes.clone(), catalogs: self.catalogs.clone() };
+            let caretaker = Caretaker { routes: self.routes.clone(), catalogs: self.catalogs.clone(), reader: None };
             tokio::spawn(caretaker.run(Arc::downgrade(&pool), pool.stirred.clone()));
             pools.retain(|_, pool| pool.strong_count() > 0);
             pools.insert(name, Arc::downgrade(&pool));

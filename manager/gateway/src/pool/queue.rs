@@ -66,6 +66,10 @@ impl<B> Queue<B> {
         self.slots_taken
     }
 
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.slots_taken == 0 && self.waiting.is_empty() && self.granted.is_empty()
     }

@@ -1,4 +1,5 @@
-//! Clears a backend of its last client's role, settings and sequence values, and gives it the next client's settings.
+//! Clears a backend of its last client's role, settings, sequence values, cursors and temporary objects, and gives it the next client's
+//! settings.
 //!
 //! The reset travels in front of the client's request, without a Sync. If any part fails, Postgres skips everything up to the next
 //! Sync, and nothing after that Sync is sent before the reset has succeeded. So the request never runs with another client's
@@ -13,11 +14,13 @@ use std::sync::{Arc, LazyLock};
 
 const TEXT: Oid = 25;
 /// `RESET ALL` leaves the role as it is.
-const OPENING: [(&str, &str); 4] = [
+const OPENING: [(&str, &str); 6] = [
     ("pgstead_begin", "BEGIN"),
     ("pgstead_settings", "RESET ALL"),
     ("pgstead_role", "RESET ROLE"),
     ("pgstead_sequences", "DISCARD SEQUENCES"),
+    ("pgstead_cursors", "CLOSE ALL"),
+    ("pgstead_temporary", "DISCARD TEMP"),
 ];
 const PLANS: (&str, &str) = ("pgstead_plans", "DISCARD PLANS");
 const COMMIT: (&str, &str) = ("pgstead_commit", "COMMIT");

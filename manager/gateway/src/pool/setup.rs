@@ -27,24 +27,12 @@ impl LoginUsers {
     }
 }
 
-/// Which settings can get into a cached plan. Postgres puts the result of an `IMMUTABLE` routine there, even if it has read a setting.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Folding {
-    /// The database is not known to have such a routine.
-    None,
-    OfSessions,
-    /// Some client of the pool also sets values for single transactions, and no probe sees those.
-    OfTransactions,
-}
-
 pub struct Setup {
     pub settings: Settings,
     /// Binds and Executes of [`SET`]. `None` if setting or resetting these settings can fail, and so must be awaited.
     pub quick: Option<Vec<u8>>,
     /// A digest of the built-in settings.
     pub context: Context,
-    /// A digest of the custom settings that have a value.
-    custom: Context,
     /// The names of all settings that a login does not have.
     pub own_names: Vec<Vec<u8>>,
     pub has_application_name: bool,
@@ -62,35 +50,19 @@ impl Setup {
         let needed = || settings.pairs().filter(|(name, value)| !users.is_reset_to(name, value));
         let is_quick = needed().all(|(name, value)| is_harmless(name, value));
         let quick = is_quick.then(|| needed().flat_map(|(name, value)| set(name, value)).collect());
-        let digest_of = |counts: fn(&[u8], &[u8]) -> bool| {
-            let pairs = needed().filter(|(name, value)| counts(name, value));
-            Context::Settings(shorten(
-                pairs.fold(Sha256::new(), |all, (name, value)| all.chain_update([name, b"\0", value, b"\0"].concat())),
-            ))
-        };
-        let (context, custom) = (
-            digest_of(|name, _| is_built_in(name)),
-            digest_of(|name, value| name.contains(&b'.') && !value.is_empty()),
-        );
+        let built_in = needed().filter(|(name, _)| is_built_in(name));
+        let context = Context::Settings(shorten(
+            built_in.fold(Sha256::new(), |all, (name, value)| all.chain_update([name, b"\0", value, b"\0"].concat())),
+        ));
         let own_names = needed().map(|(name, _)| name.to_vec()).collect();
         let has_application_name = settings.pairs().any(|(name, _)| name == APPLICATION_NAME);
         let has_idle_timeout = settings.pairs().any(|(name, value)| name == IDLE_TIMEOUT && value != b"0");
-        Self { settings, quick, context, custom, own_names, has_application_name, has_idle_timeout }
+        Self { settings, quick, context, own_names, has_application_name, has_idle_timeout }
     }
 
     /// Whether both have the same built-in settings. A probe finds custom settings only by the names that it was given.
     pub fn agrees_with(&self, other: &Self) -> bool {
         self.context == other.context
-    }
-
-    /// Whether a plan that was made under these settings may hold a value that is wrong under `next`.
-    pub fn taints_plans_for(&self, next: &Self, folding: Folding) -> bool {
-        self.custom != next.custom
-            || match folding {
-                Folding::None => false,
-                Folding::OfSessions => self.context != next.context,
-                Folding::OfTransactions => true,
-            }
     }
 }
 

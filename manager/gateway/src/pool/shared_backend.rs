@@ -2,7 +2,8 @@
 
 use super::queue::{ClientId, Kind};
 use super::reset::{Due, Reset};
-use super::setup::{APPLICATION_NAME, Folding, IDLE_TIMEOUT, LoginUsers, Setup};
+use super::setup::{APPLICATION_NAME, IDLE_TIMEOUT, LoginUsers, Setup};
+use super::slots::Pool;
 use super::statements::Shelf;
 use super::tenant::{Identity, Tenant, next_serial};
 use crate::backend::Backend;
@@ -13,6 +14,7 @@ use pgstead_types::routes::session_list::Obstacle;
 use pgstead_types::{ClusterId, Tick};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -78,12 +80,16 @@ pub struct SharedBackend {
     /// The client that opened the backend. A reset gives the backend its `application_name`.
     opener: Arc<Identity>,
     pub login_users: LoginUsers,
-    /// The settings that the login has made, for example in a trigger.
+    /// The settings that the login has made, such as a default role.
     at_login: Arc<Setup>,
     /// The last client, and its settings. `None` if a request was taken back, which may have left anything.
     last: Option<(Arc<Identity>, Arc<Setup>)>,
-    /// The last client has had other settings on this backend before, and some plans are from then.
-    has_changed_settings: bool,
+    /// The last client may have had other settings on this backend, and some plans may be from then.
+    pub has_changed_settings: bool,
+    /// Some plans may be from an earlier client.
+    pub has_foreign_plans: bool,
+    /// The reset that is under way discards the plans.
+    discards_plans: bool,
     is_new: bool,
     users: Users,
     opened_at: Tick,
@@ -115,6 +121,8 @@ impl SharedBackend {
             login_users,
             last: None,
             has_changed_settings: false,
+            has_foreign_plans: false,
+            discards_plans: false,
             is_new: true,
             users: Users::None,
             opened_at: now,
@@ -153,7 +161,8 @@ impl SharedBackend {
 
     /// The reset that must precede the tenant's request. `None` if it must be awaited, because it may fail, or because it changes
     /// parameters that the client has been `told`.
-    pub fn plan_reset(&mut self, tenant: &Tenant, told: &Parameters, folding: Folding) -> Option<Reset> {
+    pub fn plan_reset(&mut self, tenant: &Tenant, told: &Parameters, pool: &Pool) -> Option<Reset> {
+        self.discards_plans = self.has_tainted_plans(tenant, pool);
         // An older backend of the same client would show it an older `currval`.
         if tenant.last_backend == Some(self.serial) && self.last_client_id() == Some(tenant.identity.id) {
             return Some(Reset::Done);
@@ -163,11 +172,10 @@ impl SharedBackend {
         let is_quick_to_clear = self.last.as_ref().map_or(self.is_new, |(_, setup)| setup.quick.is_some());
         (is_quick_to_clear && setup.quick.is_some() && reports_the_same(&self.backend.parameters, told)).then(|| {
             let rename_to = self.needs_name_of(tenant).then(|| tenant.identity.clone());
-            let discards_plans = self.has_tainted_plans(tenant, folding);
             Reset::Due(Due {
                 setup,
                 rename_to,
-                discards_plans,
+                discards_plans: self.discards_plans,
                 is_prepared: std::mem::replace(&mut self.shelf.has_reset, true),
             })
         })
@@ -192,10 +200,14 @@ impl SharedBackend {
         (self.backend, self.shelf)
     }
 
-    fn has_tainted_plans(&self, tenant: &Tenant, folding: Folding) -> bool {
+    /// Any setting can get into a plan, through a literal or an `IMMUTABLE` routine. So only clients with equal settings share plans.
+    fn has_tainted_plans(&self, tenant: &Tenant, pool: &Pool) -> bool {
         let is_tainted = |(client, setup): &(Arc<Identity>, Arc<Setup>)| {
+            let is_alike = || {
+                client.application == tenant.identity.application && setup.settings == self.setup_of(tenant).settings
+            };
             client.id != tenant.identity.id
-                && (self.has_changed_settings || setup.taints_plans_for(self.setup_of(tenant), folding))
+                && (self.has_changed_settings || pool.has_local_settings.load(Ordering::Relaxed) || !is_alike())
         };
         self.last.as_ref().map_or(!self.is_new, is_tainted)
     }
@@ -204,10 +216,10 @@ impl SharedBackend {
         self.opener.application != tenant.identity.application && !self.setup_of(tenant).has_application_name
     }
 
-    /// Resets the backend for the tenant, and waits for the result.
-    pub async fn reset(&mut self, tenant: &mut Tenant, folding: Folding) -> Result<(), ResetError> {
+    /// Resets the backend for the tenant after [`Self::plan_reset`], and waits for the result.
+    pub async fn reset(&mut self, tenant: &mut Tenant) -> Result<(), ResetError> {
         let mut messages = Settings::reset_messages();
-        if self.has_tainted_plans(tenant, folding) {
+        if self.discards_plans {
             messages.extend(own_statement("DISCARD PLANS", &[]));
         }
         if self.needs_name_of(tenant) {
@@ -224,6 +236,15 @@ impl SharedBackend {
             Ok(_) => Err(ResetError::Refused),
             Err(_) => Err(ResetError::Lost),
         }
+    }
+
+    /// For a client that keeps the backend after a change of its settings. Returns the messages for that client, or `None` if the backend
+    /// is unusable.
+    pub async fn discard_plans(&mut self) -> Option<Vec<u8>> {
+        self.has_foreign_plans = false;
+        let request = [own_statement("DISCARD PLANS", &[]).concat(), SYNC.to_vec()].concat();
+        let answer = self.backend.call(&request, 1, RESET_DEADLINE).await.ok()?;
+        answer.error().is_none().then(|| [answer.parameter_changes, answer.notifications].concat())
     }
 
     /// Takes back the last client's `idle_session_timeout`. Returns whether the backend is still usable.
@@ -243,6 +264,7 @@ impl SharedBackend {
             Users::One if is_same => Users::One,
             Users::One | Users::Several => Users::Several,
         };
+        self.has_foreign_plans = !self.discards_plans && (self.has_foreign_plans || !(is_same || self.is_new));
         if !is_same || tenant.last_backend != Some(self.serial) {
             self.has_changed_settings &= is_same;
             self.set_last(tenant, self.setup_of(tenant).clone());
@@ -253,8 +275,7 @@ impl SharedBackend {
 
     fn set_last(&mut self, tenant: &Tenant, setup: Arc<Setup>) {
         let earlier = self.last.as_ref().filter(|(client, _)| client.id == tenant.identity.id);
-        self.has_changed_settings |=
-            earlier.is_some_and(|(_, earlier)| earlier.taints_plans_for(&setup, Folding::OfSessions));
+        self.has_changed_settings |= earlier.is_some_and(|(_, earlier)| earlier.settings != setup.settings);
         self.last = Some((tenant.identity.clone(), setup));
     }
 

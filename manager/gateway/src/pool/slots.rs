@@ -26,8 +26,10 @@ pub struct Pool {
     queues: Mutex<Queues>,
     size: AtomicUsize,
     is_suspect: AtomicBool,
-    /// A client has set something for one transaction.
+    /// A client may have set something for one transaction.
     pub has_local_settings: AtomicBool,
+    /// Each client holds a clone.
+    pub clients: Arc<()>,
     /// The pinned backends that have left their slots.
     pinned: AtomicUsize,
     suspects: watch::Sender<BTreeSet<PoolName>>,
@@ -37,8 +39,8 @@ pub struct Pool {
 
 impl Pool {
     pub(super) fn new(name: PoolName, suspects: watch::Sender<BTreeSet<PoolName>>) -> Self {
-        let (queues, size, is_suspect, has_local_settings, pinned, stirred) = Default::default();
-        Self { name, queues, size, is_suspect, has_local_settings, pinned, suspects, stirred }
+        let (queues, size, is_suspect, has_local_settings, clients, pinned, stirred) = Default::default();
+        Self { name, queues, size, is_suspect, has_local_settings, clients, pinned, suspects, stirred }
     }
 
     pub(super) fn queues(&self) -> MutexGuard<'_, Queues> {
@@ -52,6 +54,10 @@ impl Pool {
         let size = of_role.unwrap_or(sessions.spec.pool_size).max(1) as usize;
         self.size.store(size, Ordering::Relaxed);
         size
+    }
+
+    pub(super) fn has_clients(&self) -> bool {
+        Arc::strong_count(&self.clients) > 1
     }
 
     /// An audit has found unexplained state, so every transaction is probed.

@@ -1,5 +1,6 @@
 //! Limits the probes and logins of one cluster's sessions, so that many sessions do not overload a member at the same moment.
 
+use super::returns::Returns;
 use pgstead_types::{MemberId, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ const IDLE_PROBE_GAP: Duration = Duration::from_millis(20);
 pub enum Urgency {
     /// The session listens, or holds a request.
     Waiting,
+    /// The session is idle, but a new client waits for its return.
+    Awaited,
     Idle,
 }
 
@@ -26,12 +29,18 @@ pub struct Gates {
     /// By member, so that attempts at a frozen member do not delay the logins to another one.
     logins: BTreeMap<MemberId, LoginGate>,
     pub probes: Arc<Semaphore>,
+    pub returns: Returns,
     next_idle_probe: Tick,
 }
 
 impl Default for Gates {
     fn default() -> Self {
-        Self { logins: BTreeMap::new(), probes: Arc::new(Semaphore::new(PROBES_MAX)), next_idle_probe: Tick::default() }
+        Self {
+            logins: BTreeMap::new(),
+            returns: Returns::default(),
+            probes: Arc::new(Semaphore::new(PROBES_MAX)),
+            next_idle_probe: Tick::default(),
+        }
     }
 }
 
@@ -72,7 +81,7 @@ impl LoginGate {
     /// Turns are first in, first out. Idle sessions queue in a line of their own first, so at most one is ahead of a waiting session.
     pub async fn turn(self, urgency: Urgency) -> LoginTurn {
         let idle = match urgency {
-            Urgency::Waiting => None,
+            Urgency::Waiting | Urgency::Awaited => None,
             Urgency::Idle => self.idle.acquire_owned().await.ok(),
         };
         LoginTurn { _permits: [idle, self.all.acquire_owned().await.ok()] }

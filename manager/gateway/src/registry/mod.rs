@@ -4,12 +4,14 @@
 mod alarms;
 mod entry;
 mod gates;
+mod returns;
 mod roster;
 mod rosters;
 mod standing;
 
 pub use entry::Entry;
 pub use gates::{LoginTurn, Urgency};
+pub use returns::Returns;
 pub use standing::{Place, Standing};
 
 use crate::relay::{Signal, Signals};
@@ -158,6 +160,10 @@ impl Registry {
         if let Some(roster) = self.0.lock().get_mut(&cluster) {
             change(&mut roster.counted);
         }
+    }
+
+    pub fn returns(&self, cluster: ClusterId) -> Returns {
+        self.0.lock().get(&cluster).map(|roster| roster.gates.returns.clone()).unwrap_or_default()
     }
 
     /// Waits until one more login may go to this member.

@@ -83,6 +83,10 @@ impl Relay {
         self.flow.client_pid = pid;
     }
 
+    pub fn client_pid(&self) -> u32 {
+        self.flow.client_pid
+    }
+
     /// Counts this session's bytes for its cluster, and holds it to the cluster's byte rate.
     pub fn set_meter(&mut self, meter: Meter) {
         self.meter = meter;

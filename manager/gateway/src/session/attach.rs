@@ -163,8 +163,8 @@ impl<'a> Attach<'a> {
         let hold = self.login.shared.options.hold;
         match (self.wish.urgency, self.put_off_since) {
             (Urgency::Waiting, _) => hold.saturating_sub(now.since(self.began)),
-            (Urgency::Idle, Some(since)) => hold.saturating_sub(now.since(since)),
-            (Urgency::Idle, None) => hold.saturating_mul(IDLE_HOLDS).saturating_sub(now.since(self.began)),
+            (_, Some(since)) => hold.saturating_sub(now.since(since)),
+            (_, None) => hold.saturating_mul(IDLE_HOLDS).saturating_sub(now.since(self.began)),
         }
     }
 
@@ -256,6 +256,9 @@ impl<'a> Attach<'a> {
 /// The start-up packet names the role and the database. After a rename, these names can have other OIDs than at the first login.
 async fn check_oids(mut backend: Backend, expected: Oids) -> Result<Backend, LoginError> {
     let why = match read_oids(&mut backend).await {
+        Ok(found) if found.has_login_trigger => LoginError::Refused(
+            Fatal::new("28000", "the database has a login trigger now, so each client needs its own backend").into(),
+        ),
         Ok(found) if found.is_same_role_and_database(expected) => {
             backend.defaults = found.defaults;
             return Ok(backend);

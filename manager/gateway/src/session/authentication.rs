@@ -165,6 +165,10 @@ impl Entry<'_> {
         let is_misrouted = self.access == Access::ReadWrite && greeting.parameters.is_standby();
         let mut backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
         let oids = if is_misrouted { None } else { read_oids(self.shared, &cluster, &mut backend).await.ok() };
+        let oids = oids.filter(|oids| !oids.has_login_trigger);
+        if oids.is_none() {
+            gate.forget();
+        }
         let login = oids.map(|oids| gate.store(Trusted::new(credential.clone(), oids, &greeting, began_at)));
         // The client's first request may need this connection slot.
         backend.close().await;
@@ -259,7 +263,7 @@ impl Entry<'_> {
         let mut oids = None;
         if self.choices.pool == PoolMode::Transaction && credential.is_some() {
             match read_oids(self.shared, &cluster, &mut backend).await {
-                Ok(read) => oids = Some(read),
+                Ok(read) => oids = Some(read).filter(|read| !read.has_login_trigger),
                 Err(why) => {
                     backend.close().await;
                     return Err(self.fail(why).await);

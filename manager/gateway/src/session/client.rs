@@ -44,6 +44,10 @@ pub struct Login {
 }
 
 impl Login {
+    pub fn database(&self) -> (ClusterId, &str) {
+        (self.cluster, &self.visitor.startup.database)
+    }
+
     pub fn reader(&self) -> Option<Reader> {
         reader(self.cluster, self.access, &self.visitor)
     }

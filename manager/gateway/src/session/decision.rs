@@ -73,6 +73,8 @@ pub struct Facts {
     pub probe: Probe,
     /// The session has been quiet for a while, or a list has asked for a probe.
     pub wants_probe: bool,
+    /// The next probe may only take another step in reading the catalog.
+    pub awaits_catalog: bool,
     /// The session came to the leader from a standby, and a standby may serve it again. Or a new standby may be emptier than its own.
     pub may_return: bool,
     /// The session is one of many, and has long been idle. Their backends would make the leader's shutdown slow.
@@ -150,6 +152,9 @@ fn decide_on_serving(facts: &Facts) -> Next {
     match (work, probe) {
         (Work::Busy, _) if needs_probe => Next::Relay(Until::SafePoint),
         (Work::Busy, _) => as_usual,
+        (Work::Requested, Probe::None) if needs_probe && facts.awaits_catalog && !holds => {
+            Next::Relay(Until::SafePoint)
+        }
         (_, Probe::None) if needs_probe => Next::Probe,
         (_, Probe::None) => as_usual,
         _ if holds => Next::Hold,

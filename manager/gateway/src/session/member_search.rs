@@ -3,13 +3,14 @@
 use super::ending::{line_down, stopped};
 use crate::checks::shared_snapshots::Reader;
 use crate::connections::member::{self, ConnectError, Greeted, Rejection};
+use crate::login::choices::Choices;
 use crate::login::visitor::{Cleared, Visitor, greet_as};
 use crate::protocol::wire::Fatal;
 use crate::registry::{LoginUnderWay, Place};
 use crate::replicas::{Need, Outcome, reads};
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::Shared;
-use pgstead_types::spec::gateway::Reads;
+use pgstead_types::spec::gateway::{PoolMode, Reads};
 use pgstead_types::{ClusterId, Tick};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,9 @@ pub const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// In a cluster with rules, a member's rejection counts as a hold for this long. That covers a new leader's hold, and a member that loads new
 /// rules later than the gateway. After that, the client gets the member's error.
 const REJECTED_MAX: Duration = Duration::from_secs(2);
+
+/// How long a new client waits for the open sessions to log in at a leader. A thousand need about three seconds of one core.
+const RETURNS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How long a planned change waits for a login: in all, and while it holds the other clients. The second is shorter than one attempt
 /// to park, so a stalled login cannot block the change. Its client gets an error when the member stops.
@@ -70,6 +74,7 @@ pub async fn search(
     // Kept between two attempts at the same leader, for a while: it may refuse this client for reasons of its own.
     let (mut goes_first, mut failed) = (None, 0);
     let mut rejected_since: Option<Tick> = None;
+    let (mut has_given_way, mut gives_way_until) = (false, None);
     let hold = shared.options.hold;
     // A member that answers slowly gets a fair try even when the hold is short.
     let left = || hold.saturating_sub(Tick::now().since(began)).max(ATTEMPT_MIN);
@@ -96,7 +101,7 @@ pub async fn search(
         // A leader that is cut off holds its clients back for as long as the cut lasts.
         let is_final = is_lasting && has_rules && !cluster.network().lines.misses_most_voters;
         let rejection = if is_final { Rejection::IsFinal } else { Rejection::IsHold };
-        let max_lag = visitor.choose(&cluster, access).map_err(NoMember::Refused)?.max_lag;
+        let Choices { max_lag, pool, .. } = visitor.choose(&cluster, access).map_err(NoMember::Refused)?;
         waking = shared.wakes.ask(&cluster.route);
         let mut targets = shared.replicas.choose(&cluster, access, Need::within(max_lag)).await;
         let exporter = reader.as_ref().and_then(|reader| cluster.target_at(&shared.snapshots.member_for(reader)?));
@@ -106,6 +111,20 @@ pub async fn search(
         }
         // A login would delay the parking, and its commits would end the listeners that have not attached yet.
         targets.retain(|target| waking.is_none() && !cluster.holds(target, Tick::now()) && !cluster.is_cut_off(target));
+        // A pooled client keeps no connection slot.
+        let returns = shared.registry.returns(id);
+        let takes_slot = pool == PoolMode::Session && targets.first().is_some_and(|target| target.leads.is_some());
+        if takes_slot && !has_given_way && !returns.are_all_back() {
+            // The returning sessions may need this turn.
+            goes_first = None;
+            let until = *gives_way_until.get_or_insert_with(|| (Tick::now() + RETURNS_WAIT_MAX).min(began + hold));
+            let limit = until.since(Tick::now());
+            tokio::select! {
+                back = tokio::time::timeout(limit, returns.until_all_back()) => has_given_way = back.is_err(),
+                changed = routes.changed() => changed.map_err(|_| NoMember::Told(stopped()))?,
+            }
+            continue;
+        }
         // The read-only port refuses writes while it has standbys, even if they are too stale or about to stop.
         let is_read_only = access == Access::ReadOnly
             && !cluster.route.replicas.is_empty()

@@ -25,6 +25,9 @@ pub enum ProbeError {
     /// The backend is ready for the next request.
     #[error("the session's state is unknown")]
     Unknown,
+    /// The same, but a later probe may succeed. Each one takes a step in reading the catalog.
+    #[error("the database's catalog is still being read")]
+    Unread,
     /// The backend is still working. Call [`settle`], or drop the backend.
     #[error("the member did not answer in time")]
     Slow,

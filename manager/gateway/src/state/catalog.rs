@@ -2,33 +2,35 @@
 
 use super::effects::{Effects, Scope};
 use super::scanner::scan_routine;
+use super::sources::{ROUTINE_SOURCES, Version};
 use super::words::{SeenWords, WordHash};
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 /// Each name adds about a microsecond and 50 bytes to every probe.
 const NAMES_MAX: usize = 512;
 /// The routines that a finding names.
 const EXAMPLES_MAX: usize = 5;
-/// The most pairs of a routine and a word in it. That is 64 MiB while the catalog is read.
-const USES_MAX: usize = 4 << 20;
 /// Beyond this many called names, a new one no longer causes a check of the catalog.
 const CALLS_MAX: usize = 16 * 1024;
 /// With this text in its body, a routine's author says that it sets no custom setting under a computed name.
 const NO_COMPUTED_NAMES: &[u8] = b"pgstead: no computed settings";
+/// With this text, the author says that the routine's dynamic SQL leaves no state, uses no unlogged table and calls no volatile routine.
+const PLAIN_DYNAMIC_SQL: &[u8] = b"pgstead: plain dynamic SQL";
 
 #[derive(Default)]
 pub struct Catalog {
-    /// The rows' count and age in each system catalog, read before the rows.
-    pub(super) versions: Vec<String>,
+    /// The versions of the routines and the views, read before their rows.
+    pub(super) versions: [Version; ROUTINE_SOURCES],
     /// The custom settings that routines set, in the server's encoding.
     pub(super) names: BTreeSet<Vec<u8>>,
     /// Some of the routines that compute the name of a setting.
     pub(super) computing: Vec<String>,
     /// Only the routines, views and tables whose use may leave state.
     effects: HashMap<WordHash, Effects>,
-    /// A user's routine is `IMMUTABLE`. Postgres puts its result into plans, even if it reads a setting.
-    pub(super) has_immutable: bool,
+    /// The effects of the user's operators and casts, which no word shows.
+    pub(super) of_every_text: Effects,
+    pub(super) has_unlogged: bool,
     /// The names that clients have called before a check that found this catalog current. Any other may be that of a newer routine.
     checked_calls: RwLock<HashSet<WordHash>>,
 }
@@ -50,7 +52,7 @@ impl Catalog {
     /// The effects of all routines that a session with these words may have called.
     pub(super) fn effects_among(&self, words: &SeenWords) -> Effects {
         let used = self.effects.iter().filter(|(word, _)| words.may_contain(**word));
-        used.fold(Effects::NONE, |all, (_, effects)| all | *effects)
+        used.fold(self.of_every_text, |all, (_, effects)| all | *effects)
     }
 }
 
@@ -63,17 +65,45 @@ pub enum Language {
     Other,
 }
 
-#[derive(Default)]
-pub struct CatalogBuilder {
-    catalog: Catalog,
-    /// A word, and the object whose text has it. That object is marked as a call if only writes run the text.
-    uses: Vec<(WordHash, WordHash)>,
+/// A routine, view or table. Parsed code names it by its OID, and SQL by its name, which is empty if another row has it.
+#[derive(Clone, Copy)]
+pub struct Object<'a> {
+    pub oid: u32,
+    pub name: &'a [u8],
 }
 
-impl CatalogBuilder {
-    /// Adds the text that runs when the routine, view or table `name` is used.
-    pub fn add(&mut self, name: &[u8], language: Language, body: &[u8]) {
-        let (object, mut words) = (WordHash::of(name), Vec::new());
+impl Object<'_> {
+    fn word(self) -> WordHash {
+        WordHash::of(format!("o{}", self.oid).as_bytes())
+    }
+
+    fn names(self) -> [WordHash; 2] {
+        [WordHash::of(self.name), WordHash::in_any_encoding(self.name)]
+    }
+}
+
+/// An object whose code sets custom settings.
+struct Setter {
+    object: WordHash,
+    name: String,
+    settings: Vec<(Vec<u8>, Scope)>,
+    computes_names: bool,
+}
+
+/// What some rows of a system catalog say.
+#[derive(Default)]
+pub struct CatalogPart {
+    /// A word, and the object whose text has it. That object is marked as a call if only writes run the text.
+    uses: Vec<(WordHash, WordHash)>,
+    effects: Vec<(WordHash, Effects)>,
+    setters: Vec<Setter>,
+    has_unlogged: bool,
+}
+
+impl CatalogPart {
+    /// Adds the text that runs when the object is used.
+    pub fn add(&mut self, object: Object<'_>, language: Language, body: &[u8]) {
+        let mut words = Vec::new();
         let mut on_word = |word| words.push(word);
         let found = match language {
             Language::Sql | Language::SqlOfWrites => scan_routine(body, &mut on_word),
@@ -85,52 +115,56 @@ impl CatalogBuilder {
         };
         words.sort_unstable();
         words.dedup();
-        let user = if language == Language::SqlOfWrites { object.as_call() } else { object };
-        self.uses.extend(words.into_iter().map(|word| (word, user)));
+        let (word, [name, other_name]) = (object.word(), object.names());
+        let user = if language == Language::SqlOfWrites { word.as_call() } else { word };
+        self.uses.extend(words.into_iter().map(|used| (used, user)));
+        if !object.name.is_empty() {
+            self.uses.push((word, name));
+            self.uses.extend((other_name != name).then_some((word, other_name)));
+        }
 
+        let says = |text: &[u8]| body.windows(text.len()).any(|window| window == text);
         let mut effects = inherited(user, found.effects.only(Effects::REPEATED | Effects::NEEDS_LEADER));
-        if effects.has(Effects::COMPUTED) && body.windows(NO_COMPUTED_NAMES.len()).any(|text| text == NO_COMPUTED_NAMES)
-        {
-            effects = effects.without(Effects::COMPUTED);
-        }
-        for (setting, scope) in found.names {
-            let room = if scope == Scope::Session { NAMES_MAX } else { NAMES_MAX / 2 };
-            if self.catalog.names.len() < room {
-                self.catalog.names.insert(setting);
-            } else if scope == Scope::Session && !self.catalog.names.contains(&setting) {
-                effects |= Effects::COMPUTED;
+        for (effect, denial) in [(Effects::COMPUTED, NO_COMPUTED_NAMES), (Effects::DYNAMIC, PLAIN_DYNAMIC_SQL)] {
+            if effects.has(effect) && says(denial) {
+                effects = effects.without(effect);
             }
         }
-        if effects.has(Effects::COMPUTED | Effects::COMPUTED_IN_ROUTINE) {
-            effects = effects.without(Effects::COMPUTED) | Effects::COMPUTED_IN_ROUTINE;
-            if self.catalog.computing.len() < EXAMPLES_MAX {
-                self.catalog.computing.push(String::from_utf8_lossy(name).into_owned());
-            }
+        let computes_names = effects.has(Effects::COMPUTED | Effects::COMPUTED_IN_ROUTINE);
+        if computes_names || !found.names.is_empty() {
+            let name = String::from_utf8_lossy(object.name).into_owned();
+            self.setters.push(Setter { object: word, name, settings: found.names, computes_names });
         }
         if effects != Effects::NONE {
-            *self.catalog.effects.entry(object).or_default() |= effects;
+            self.effects.push((word, effects.without(Effects::COMPUTED)));
         }
     }
 
-    pub fn add_volatile(&mut self, routine: &[u8]) {
-        *self.catalog.effects.entry(WordHash::of(routine).as_call()).or_default() |= Effects::NEEDS_LEADER;
+    pub fn add_volatile(&mut self, routine: Object<'_>) {
+        let words = routine.names().into_iter().chain([routine.word()]);
+        self.effects.extend(words.map(|word| (word.as_call(), Effects::NEEDS_LEADER)));
     }
 
-    pub fn add_immutable(&mut self) {
-        self.catalog.has_immutable = true;
+    pub fn add_unlogged(&mut self, relation: Object<'_>) {
+        self.effects.push((relation.word(), Effects::UNLOGGED));
+        self.has_unlogged = true;
     }
 
-    pub fn add_unlogged(&mut self, relation: &[u8]) {
-        *self.catalog.effects.entry(WordHash::of(relation)).or_default() |= Effects::UNLOGGED;
+    pub fn uses(&self) -> usize {
+        self.uses.len()
     }
+}
 
-    pub fn is_too_large(&self) -> bool {
-        self.uses.len() > USES_MAX
-    }
-
+impl Catalog {
     /// Gives each caller the effects of the routines that it calls. The names of `earlier` stay, because a setting outlives its routine.
-    pub fn finish(self, versions: Vec<String>, earlier: Option<&Catalog>) -> Catalog {
-        let Self { mut catalog, mut uses } = self;
+    pub fn build(parts: &[Arc<CatalogPart>], versions: [Version; ROUTINE_SOURCES], earlier: Option<&Self>) -> Self {
+        let mut catalog =
+            Self { versions, has_unlogged: parts.iter().any(|part| part.has_unlogged), ..Self::default() };
+        for (word, effects) in parts.iter().flat_map(|part| &part.effects) {
+            *catalog.effects.entry(*word).or_default() |= *effects;
+        }
+        parts.iter().flat_map(|part| &part.setters).for_each(|setter| catalog.add_setter(setter));
+        let mut uses: Vec<_> = parts.iter().flat_map(|part| part.uses.iter().copied()).collect();
         uses.sort_unstable();
         let mut changed: Vec<WordHash> = catalog.effects.keys().copied().collect();
         while let Some(callee) = changed.pop() {
@@ -150,13 +184,42 @@ impl CatalogBuilder {
                 catalog.names.insert(name.clone());
             }
         }
-        Catalog { versions, ..catalog }
+        Self { of_every_text: catalog.effects_of(Object { oid: 0, name: b"" }.word()), ..catalog }
+    }
+
+    fn add_setter(&mut self, setter: &Setter) {
+        let mut computes_names = setter.computes_names;
+        for (setting, scope) in &setter.settings {
+            let room = if *scope == Scope::Session { NAMES_MAX } else { NAMES_MAX / 2 };
+            if self.names.len() < room {
+                self.names.insert(setting.clone());
+            }
+            computes_names |= *scope == Scope::Session && !self.names.contains(setting);
+        }
+        if computes_names {
+            *self.effects.entry(setter.object).or_default() |= Effects::COMPUTED_IN_ROUTINE;
+            if self.computing.len() < EXAMPLES_MAX {
+                self.computing.push(setter.name.clone());
+            }
+        }
     }
 }
 
-/// A table's triggers and defaults are no reason to send its readers to the leader.
+/// A table's triggers and defaults are no reason to send its readers to the leader, or to probe them for dynamic SQL.
 fn inherited(user: WordHash, effects: Effects) -> Effects {
-    if user.is_call() { effects.without(Effects::NEEDS_LEADER) } else { effects }
+    if user.is_call() { effects.without(Effects::NEEDS_LEADER | Effects::DYNAMIC) } else { effects }
+}
+
+#[cfg(test)]
+impl Catalog {
+    /// The catalog of routines with these names and bodies.
+    pub(super) fn of(language: Language, routines: &[(&str, &str)], earlier: Option<&Self>) -> Self {
+        let mut part = CatalogPart::default();
+        for (oid, (name, body)) in (16384..).zip(routines) {
+            part.add(Object { oid, name: name.as_bytes() }, language, body.as_bytes());
+        }
+        Self::build(&[Arc::new(part)], Default::default(), earlier)
+    }
 }
 
 #[cfg(test)]
@@ -164,9 +227,7 @@ mod tests {
     use super::*;
 
     fn catalog(objects: &[(&str, &str)], earlier: Option<&Catalog>) -> Catalog {
-        let mut builder = CatalogBuilder::default();
-        objects.iter().for_each(|(name, body)| builder.add(name.as_bytes(), Language::Sql, body.as_bytes()));
-        builder.finish(Vec::new(), earlier)
+        Catalog::of(Language::Sql, objects, earlier)
     }
 
     #[test]
@@ -181,8 +242,8 @@ mod tests {
             ],
             None,
         );
-        assert_eq!(catalog.effects_of(WordHash::of(b"orders")), Effects::CHANGES | Effects::PINS);
-        assert_eq!(catalog.effects_of(WordHash::of(b"plain")), Effects::NONE);
+        assert_eq!(catalog.effects_of(WordHash::of(b"orders")), Effects::CHANGES | Effects::PINS | Effects::SETS);
+        assert_eq!(catalog.effects_of(WordHash::of(b"plain")), Effects::SETS_LOCALLY);
         assert_eq!(catalog.names, BTreeSet::from([b"app.user".to_vec()]));
         assert!(catalog.computing.is_empty());
     }
@@ -203,10 +264,9 @@ mod tests {
 
     #[test]
     fn strings_of_other_languages_count_as_sql() {
-        let mut builder = CatalogBuilder::default();
-        builder.add(b"a", Language::Other, b"# it's\nseen = set()\nplpy.execute(\"SET app.a = 1\")");
-        builder.add(b"b", Language::Other, b"plpy.execute(f'SET {name} = 1')");
-        let catalog = builder.finish(Vec::new(), None);
+        let routines =
+            [("a", "# it's\nseen = set()\nplpy.execute(\"SET app.a = 1\")"), ("b", "plpy.execute(f'SET {name} = 1')")];
+        let catalog = Catalog::of(Language::Other, &routines, None);
         assert_eq!((catalog.names, catalog.computing), (BTreeSet::from([b"app.a".to_vec()]), vec!["b".to_string()]));
     }
 }

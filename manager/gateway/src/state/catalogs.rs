@@ -1,145 +1,36 @@
-//! Reads and keeps the catalog of each database. It uses the backend of the session that needs it, so nothing runs at rest.
+//! Keeps the mirror of each database, and takes its steps on the backends of the sessions that need it. So nothing runs at rest.
 
-use super::ask::{Asker, ProbeError, Row, one_line};
-use super::catalog::{Catalog, CatalogBuilder, Language};
+use super::ask::{Asker, ProbeError};
+use super::catalog::Catalog;
+use super::mirror::{Mirror, Step, Trust};
+use super::sources::{ROUTINE_SOURCES, SOURCES, Version, read_routine_versions, routine_versions_sql};
 use crate::backend::Backend;
-use crate::routing_table::Cluster;
 use pgstead_types::{ClusterId, MemberId, Tick};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// After this time, one query checks whether a catalog has changed.
-const AGE_MAX: Duration = Duration::from_secs(1);
-/// The sessions of a database cannot move if its routines take longer to read.
+/// The time limit for the steps that one session takes or waits for.
 pub const READ_LIMIT: Duration = Duration::from_secs(5);
-/// Per cluster. One more drops the catalog that was checked longest ago.
+/// One session takes at most this many steps for the small system catalogs. A database with a few hundred tables needs about ten.
+const STEPS_MAX: usize = 64;
+/// Per cluster. One more drops the mirror that was used longest ago.
 const DATABASES_MAX: usize = 1024;
-
-/// A system catalog that holds the user's code.
-struct Source {
-    catalog: &'static str,
-    /// The column by which the rows are paged.
-    id: &'static str,
-    /// The columns of `page.sql`'s source, and the rows to read.
-    columns: &'static str,
-    filter: &'static str,
-    /// Prints the tree of the row `id`.
-    print: &'static str,
-}
-
-/// Each probe before a move checks the first two, because they hold nearly all names of settings.
-const SOURCES: [Source; 8] = [
-    Source {
-        catalog: "pg_proc",
-        id: "oid",
-        columns: "tableoid, oid, proname, (SELECT pg_catalog.concat(provolatile, CASE WHEN lanname OPERATOR(pg_catalog.~) '^(sql|plpgsql|c|internal)$' \
-                  THEN 'sql' ELSE 'other' END) FROM pg_catalog.pg_language WHERE oid OPERATOR(pg_catalog.=) prolang), \
-                  prosrc, prosqlbody::pg_catalog.text",
-        filter: "true",
-        print: "pg_catalog.pg_get_function_sqlbody(id)",
-    },
-    Source {
-        catalog: "pg_rewrite",
-        id: "oid",
-        columns: "%TABLE%, ev_class, %NAME% ev_class), \
-                  CASE WHEN ev_type OPERATOR(pg_catalog.=) '1' THEN 'sql' ELSE 'write' END, '', pg_catalog.concat(ev_qual, ev_action)",
-        filter: "true",
-        print: "pg_catalog.pg_get_ruledef(id)",
-    },
-    Source {
-        catalog: "pg_trigger",
-        id: "oid",
-        columns: "tableoid, oid, %NAME% tgrelid), 'write', '', pg_catalog.concat(':funcid ', tgfoid, ' ', tgqual)",
-        filter: "NOT tgisinternal",
-        print: "pg_catalog.pg_get_triggerdef(id)",
-    },
-    Source {
-        catalog: "pg_policy",
-        id: "oid",
-        columns: "%TABLE%, polrelid, %NAME% polrelid), 'sql', '', pg_catalog.concat(polqual, polwithcheck)",
-        filter: "true",
-        print: "(SELECT pg_catalog.concat(pg_catalog.pg_get_expr(polqual, polrelid), ' ', \
-                pg_catalog.pg_get_expr(polwithcheck, polrelid)) FROM pg_catalog.pg_policy WHERE oid OPERATOR(pg_catalog.=) id)",
-    },
-    Source {
-        catalog: "pg_attrdef",
-        id: "oid",
-        columns: "%TABLE%, adrelid, %NAME% adrelid), 'write', '', adbin::pg_catalog.text",
-        filter: "adbin::pg_catalog.text OPERATOR(pg_catalog.~~) '%:funcid %'",
-        print: "(SELECT pg_catalog.pg_get_expr(adbin, adrelid) FROM pg_catalog.pg_attrdef WHERE oid OPERATOR(pg_catalog.=) id)",
-    },
-    // A write to a table also reaches its partitions and children, and the tables that its foreign keys cascade to.
-    Source {
-        catalog: "pg_inherits",
-        id: "inhrelid",
-        columns: "tableoid, inhrelid, %NAME% inhparent), 'sql', pg_catalog.quote_ident(%NAME% inhrelid)), NULL::pg_catalog.text",
-        filter: "true",
-        print: "NULL",
-    },
-    Source {
-        catalog: "pg_constraint",
-        id: "oid",
-        columns: "tableoid, oid, %NAME% confrelid), 'write', pg_catalog.quote_ident(%NAME% conrelid)), NULL::pg_catalog.text",
-        filter: "pg_catalog.concat(confdeltype, confupdtype) OPERATOR(pg_catalog.~) '[cnd]'",
-        print: "NULL",
-    },
-    Source {
-        catalog: "pg_class",
-        id: "oid",
-        columns: "tableoid, oid, relname, 'unlogged', '', NULL::pg_catalog.text",
-        filter: "relpersistence OPERATOR(pg_catalog.=) 'u' AND relkind OPERATOR(pg_catalog.<>) 'i'",
-        print: "NULL",
-    },
-];
-
-impl Source {
-    fn page_sql(&self, after: u32) -> String {
-        let columns = self
-            .columns
-            .replace("%TABLE%", "'pg_catalog.pg_class'::pg_catalog.regclass::pg_catalog.oid")
-            .replace("%NAME%", "(SELECT relname FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=)");
-        one_line(include_str!("sql/page.sql"))
-            .replace(
-                "%SOURCE%",
-                &format!("SELECT {}, {columns} FROM pg_catalog.{} WHERE {}", self.id, self.catalog, self.filter),
-            )
-            .replace("%PRINT%", self.print)
-            .replace("%AFTER%", &after.to_string())
-    }
-}
-
-fn versions_sql(sources: &[Source]) -> String {
-    let sql = one_line(include_str!("sql/version.sql"));
-    let of = |source: &Source| {
-        sql.replace("%CATALOG%", source.catalog).replace("%ID%", source.id).replace("%FILTER%", source.filter)
-    };
-    sources.iter().map(of).collect::<Vec<_>>().join(" UNION ALL ")
-}
-
-/// The query for the versions of the routines and views.
-pub fn routine_versions_sql() -> String {
-    versions_sql(&SOURCES[..2])
-}
-
-/// The versions among these rows, in the order of the sources.
-pub fn read_versions(rows: &[Row]) -> Vec<String> {
-    let of = |source: &Source| rows.iter().find(|row| row.kind == "version" && row.name == source.catalog.as_bytes());
-    SOURCES.iter().filter_map(of).map(|row| row.text.clone()).collect()
-}
 
 #[derive(Default)]
 struct Entry {
-    catalog: Option<Arc<Catalog>>,
-    /// When the last successful check began.
-    checked_at: Tick,
-    expired_at: Tick,
-    /// One session reads, and the others on its member wait for its result. So a silent member holds up no session of another one.
-    reading: BTreeMap<MemberId, Arc<tokio::sync::Mutex<()>>>,
+    mirror: Mirror,
+    used_at: Tick,
+    /// One session of a member takes a step at a time. So a silent member holds up no session of another one.
+    turns: BTreeMap<MemberId, Arc<tokio::sync::Mutex<()>>>,
 }
 
 type Entries = HashMap<ClusterId, HashMap<String, Entry>>;
+/// A cluster and the name of one of its databases.
+pub type Database<'a> = (ClusterId, &'a str);
+/// A database's last catalog, if one has been built.
+pub type Known = (Option<Arc<Catalog>>, Trust);
 /// The databases whose routines compute the names of settings, each with some of those routines.
 pub type ComputedNames = BTreeMap<(ClusterId, String), Vec<String>>;
 
@@ -154,70 +45,147 @@ impl Catalogs {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The catalog, unless it must be checked first.
-    pub fn fresh(&self, cluster: ClusterId, database: &str) -> Option<Arc<Catalog>> {
-        let entries = self.entries();
-        let entry = entries.get(&cluster)?.get(database)?;
-        let is_fresh = entry.checked_at > entry.expired_at && Tick::now().since(entry.checked_at) < AGE_MAX;
-        entry.catalog.clone().filter(|_| is_fresh)
+    pub fn known(&self, database: Database<'_>) -> Known {
+        self.known_at(database, Tick::now())
     }
 
-    /// The catalog, checked within the last second and after the last DDL. `backend` must be idle and in that database.
-    pub async fn current(
+    /// Whether a pass is due that no session takes to its end.
+    pub fn has_long_pass(&self, database: Database<'_>) -> bool {
+        self.update(database, |entry| entry.mirror.has_long_pass(Tick::now()))
+    }
+
+    fn known_at(&self, database: Database<'_>, now: Tick) -> Known {
+        self.update(database, |entry| (entry.mirror.catalog.clone(), entry.mirror.calc_trust(SOURCES.len(), now)))
+    }
+
+    /// Checks the small system catalogs, and takes one step for the large ones. `backend` must be idle and in that database.
+    pub async fn check(
         &self,
         backend: &mut Backend,
-        cluster: &Cluster,
-        database: &str,
+        database: Database<'_>,
         to_client: &mut Vec<u8>,
-    ) -> Result<Arc<Catalog>, ProbeError> {
-        self.ensure(&mut Asker::new(backend, to_client, READ_LIMIT), cluster.route.cluster, database, &[]).await
+    ) -> Result<Known, ProbeError> {
+        self.check_with(&mut Asker::new(backend, to_client, READ_LIMIT), database).await
     }
 
-    /// Returns a fresh catalog that is at least as new as `versions`.
-    pub(super) async fn ensure(
+    pub(super) async fn check_with(&self, asker: &mut Asker<'_>, database: Database<'_>) -> Result<Known, ProbeError> {
+        let now = Tick::now();
+        self.advance(asker, database, SOURCES.len(), now).await?;
+        Ok(self.known_at(database, now))
+    }
+
+    /// Like [`Self::check`], but it first asks whether a routine or a view has changed, however recent the last check is.
+    pub async fn check_routines(
+        &self,
+        backend: &mut Backend,
+        database: Database<'_>,
+        to_client: &mut Vec<u8>,
+    ) -> Result<Known, ProbeError> {
+        let asker = &mut Asker::new(backend, to_client, READ_LIMIT);
+        let versions = read_routine_versions(&asker.rows(&routine_versions_sql()).await?);
+        self.ensure_routines(asker, database, versions.ok_or(ProbeError::Unknown)?).await?;
+        self.check_with(asker, database).await
+    }
+
+    /// Returns a catalog whose routines and views have these versions, or later ones.
+    pub(super) async fn ensure_routines(
         &self,
         asker: &mut Asker<'_>,
-        cluster: ClusterId,
-        database: &str,
-        versions: &[String],
+        database: Database<'_>,
+        versions: [Version; ROUTINE_SOURCES],
     ) -> Result<Arc<Catalog>, ProbeError> {
-        let usable = || self.fresh(cluster, database).filter(|catalog| catalog.versions.starts_with(versions));
-        if let Some(catalog) = usable() {
-            return Ok(catalog);
-        }
-        let member = asker.backend.target.member.endpoint.member;
-        let reading = self.update(cluster, database, |entry| {
-            entry.reading.retain(|_, turn| Arc::strong_count(turn) > 1);
-            entry.reading.entry(member).or_default().clone()
-        });
-        let turn = tokio::time::timeout(asker.until.since(Tick::now()), reading.lock()).await;
-        let _turn = turn.map_err(|_| ProbeError::Unknown)?;
-        if let Some(catalog) = usable() {
-            return Ok(catalog);
-        }
-        let (began, earlier) = (Tick::now(), self.update(cluster, database, |entry| entry.catalog.clone()));
-        let versions = read_versions(&asker.rows(&versions_sql(&SOURCES)).await?);
-        let catalog = match earlier {
-            Some(earlier) if earlier.versions == versions => earlier,
-            earlier => Arc::new(read_sources(asker, &versions).await?.finish(versions, earlier.as_deref())),
+        let now = Tick::now();
+        let usable = |entry: &mut Entry| {
+            let is_later = entry.mirror.is_checked_since(ROUTINE_SOURCES, now);
+            entry.mirror.catalog.clone().filter(|catalog| catalog.versions == versions || is_later)
         };
-        self.update(cluster, database, |entry| (entry.catalog, entry.checked_at) = (Some(catalog.clone()), began));
-        self.publish((cluster, database.to_string()), &catalog.computing);
-        Ok(catalog)
+        if let Some(catalog) = self.update(database, usable) {
+            return Ok(catalog);
+        }
+        self.update(database, |entry| entry.mirror.expire(ROUTINE_SOURCES, now));
+        self.advance(asker, database, ROUTINE_SOURCES, now).await?;
+        self.update(database, usable).ok_or(ProbeError::Unread)
     }
 
-    fn update<T>(&self, cluster: ClusterId, database: &str, change: impl FnOnce(&mut Entry) -> T) -> T {
+    /// Takes the steps that a session should wait for. Of the others it takes one, or waits for the one that is under way.
+    async fn advance(
+        &self,
+        asker: &mut Asker<'_>,
+        database: Database<'_>,
+        sources: usize,
+        now: Tick,
+    ) -> Result<(), ProbeError> {
+        let plan = || self.update(database, |entry| Some((entry.mirror.plan(sources, now)?, entry.mirror.steps)));
+        let member = asker.backend.target.member.endpoint.member;
+        let Some(((_, is_brief), steps_before)) = plan() else { return Ok(()) };
+        let (turn, trust) = self.update(database, |entry| {
+            entry.turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+            (entry.turns.entry(member).or_default().clone(), entry.mirror.calc_trust(sources, now))
+        });
+        if !is_brief && trust == Trust::Aging && turn.try_lock().is_err() {
+            return Ok(());
+        }
+        let turn = tokio::time::timeout(asker.until.since(Tick::now()), turn.lock()).await;
+        let _turn = turn.map_err(|_| ProbeError::Unknown)?;
+        // A change to the routines is rare, and would pin every pooled session that finds it.
+        let mut long_steps = match sources {
+            ROUTINE_SOURCES => STEPS_MAX,
+            _ => usize::from(is_brief || plan().is_some_and(|(_, steps)| steps == steps_before)),
+        };
+        for _ in 0..STEPS_MAX {
+            let Some(((step, is_brief), steps)) = plan() else { break };
+            let Some(left) = long_steps.checked_sub(usize::from(!is_brief)) else { break };
+            long_steps = left;
+            self.take_step(asker, database, step, steps).await?;
+        }
+        Ok(())
+    }
+
+    async fn take_step(
+        &self,
+        asker: &mut Asker<'_>,
+        database: Database<'_>,
+        step: Step,
+        steps: u64,
+    ) -> Result<(), ProbeError> {
+        let sql = match step {
+            Step::Versions(ref spans) => {
+                Vec::from_iter(spans.iter().map(|(at, span)| SOURCES[*at].page_version_sql(*span))).join(" UNION ALL ")
+            }
+            Step::Rows { source, page, left } => {
+                format!("{} UNION ALL {}", SOURCES[source].page_sql(left), SOURCES[source].page_version_sql(page))
+            }
+            Step::Build(parts, versions) => {
+                let earlier = self.update(database, |entry| entry.mirror.catalog.clone());
+                // A large database takes tens of milliseconds, in which the gateway must serve its other sessions.
+                let built = tokio::task::spawn_blocking(move || Catalog::build(&parts, versions, earlier.as_deref()));
+                let catalog = Arc::new(built.await.map_err(|_| ProbeError::Unknown)?);
+                self.publish((database.0, database.1.to_string()), &catalog.computing);
+                self.update(database, |entry| (entry.mirror.steps == steps).then(|| entry.mirror.on_built(catalog)));
+                return Ok(());
+            }
+        };
+        let asked_at = Tick::now();
+        let rows = asker.rows(&sql).await?;
+        let take = |entry: &mut Entry| {
+            if entry.mirror.steps == steps { entry.mirror.on_answer(&step, &rows, asked_at) } else { Some(()) }
+        };
+        self.update(database, take).ok_or(ProbeError::Unknown)
+    }
+
+    fn update<T>(&self, (cluster, database): Database<'_>, change: impl FnOnce(&mut Entry) -> T) -> T {
         let mut entries = self.entries();
         let databases = entries.entry(cluster).or_default();
         if databases.len() >= DATABASES_MAX
             && !databases.contains_key(database)
-            && let Some(oldest) =
-                databases.iter().min_by_key(|(_, entry)| entry.checked_at).map(|(name, _)| name.clone())
+            && let Some(oldest) = databases.iter().min_by_key(|(_, entry)| entry.used_at).map(|(name, _)| name.clone())
         {
             databases.remove(&oldest);
             self.publish((cluster, oldest), &[]);
         }
-        change(databases.entry(database.to_string()).or_default())
+        let entry = databases.entry(database.to_string()).or_default();
+        entry.used_at = Tick::now();
+        change(entry)
     }
 
     fn publish(&self, key: (ClusterId, String), routines: &[String]) {
@@ -230,7 +198,7 @@ impl Catalogs {
     /// Makes the next user check the catalog. Call it after a transaction with DDL.
     pub fn expire(&self, cluster: ClusterId, database: &str) {
         if let Some(entry) = self.entries().get_mut(&cluster).and_then(|databases| databases.get_mut(database)) {
-            entry.expired_at = Tick::now();
+            entry.mirror.expire(SOURCES.len(), Tick::now());
         }
     }
 
@@ -246,44 +214,4 @@ impl Catalogs {
     pub fn computed_names(&self) -> watch::Receiver<ComputedNames> {
         self.computed.subscribe()
     }
-}
-
-/// The kind of a routine begins with its `provolatile`. A member of an extension has no text.
-fn add_row(builder: &mut CatalogBuilder, row: &Row) {
-    let language = match row.kind.as_str() {
-        "unlogged" => return builder.add_unlogged(&row.name),
-        "write" => Language::SqlOfWrites,
-        kind if kind.ends_with("sql") => Language::Sql,
-        _ => Language::Other,
-    };
-    match row.kind.as_bytes().first() {
-        Some(b'v') => builder.add_volatile(&row.name),
-        Some(b'i') if !row.value.is_empty() => builder.add_immutable(),
-        _ => {}
-    }
-    builder.add(&row.name, language, &row.value);
-}
-
-async fn read_sources(asker: &mut Asker<'_>, versions: &[String]) -> Result<CatalogBuilder, ProbeError> {
-    if versions.len() != SOURCES.len() {
-        return Err(ProbeError::Unknown);
-    }
-    let mut builder = CatalogBuilder::default();
-    for (source, version) in SOURCES.iter().zip(versions) {
-        // A version starts with the number of rows.
-        let (mut after, mut has_more) = (16383, !version.starts_with("0 "));
-        while has_more {
-            let mut rows = asker.rows(&source.page_sql(after)).await?;
-            rows.retain(|row| row.kind != "timeout");
-            for row in &rows {
-                add_row(&mut builder, row);
-                after = after.max(row.text.parse().map_err(|_| ProbeError::Unknown)?);
-            }
-            if builder.is_too_large() {
-                return Err(ProbeError::Unknown);
-            }
-            has_more = !rows.is_empty();
-        }
-    }
-    Ok(builder)
 }

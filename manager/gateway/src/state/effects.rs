@@ -47,6 +47,12 @@ impl Effects {
     pub const LOCAL_CONTEXT: Self = Self(1 << 18);
     /// The text ends with `SET` and a name. That name is computed if the text is continued.
     pub const OPEN_NAME: Self = Self(1 << 19);
+    /// Code runs SQL that it has put together itself. That SQL may do anything.
+    pub const DYNAMIC: Self = Self(1 << 20);
+    /// A setting may change for one transaction, where no probe sees it.
+    pub const SETS_LOCALLY: Self = Self(1 << 21);
+    /// A setting is changed for the session. The same transaction may take that back before a probe sees it.
+    pub const SETS: Self = Self(1 << 22);
 
     /// The effects that no probe can see or rule out. They hold for the rest of the session.
     pub const LASTING: Self = Self(
@@ -59,10 +65,13 @@ impl Effects {
             | Self::COMPUTED_IN_ROUTINE.0
             | Self::UNLOGGED.0
             | Self::LOCAL_CONTEXT.0
+            | Self::DYNAMIC.0
+            | Self::SETS_LOCALLY.0
             | Self::WEAK_COMMIT.0,
     );
     /// The effects that each call of a routine, or each use of a prepared statement, has again.
-    pub const REPEATED: Self = Self(Self::LASTING.0 | Self::CHANGES.0 | Self::PINS.0 | Self::CONTEXT.0 | Self::RESET.0);
+    pub const REPEATED: Self =
+        Self(Self::LASTING.0 | Self::CHANGES.0 | Self::PINS.0 | Self::CONTEXT.0 | Self::RESET.0 | Self::SETS.0);
 
     /// Whether any of these flags is set.
     pub fn has(self, any: Self) -> bool {
@@ -134,9 +143,7 @@ pub struct Findings {
 impl Findings {
     /// Notes a `SET`, or a call of `set_config`. `None` is an unknown name or value.
     pub fn note_setting(&mut self, name: Option<&[u8]>, value: Option<&[u8]>, scope: Scope) {
-        if scope == Scope::Session {
-            self.effects |= Effects::CHANGES;
-        }
+        self.effects |= if scope == Scope::Session { Effects::CHANGES | Effects::SETS } else { Effects::SETS_LOCALLY };
         let Some(name) = name.filter(|name| is_setting_name(name)).map(<[u8]>::to_ascii_lowercase) else {
             self.effects |= Effects::WEAK_COMMIT | Effects::CONTEXT;
             if scope == Scope::Session {

@@ -15,6 +15,8 @@ pub struct Dialect {
     /// `standard_conforming_strings` is off.
     pub has_backslash_escapes: bool,
     pub encoding: Encoding,
+    /// The server's encoding is not UTF-8.
+    pub is_server_other: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -36,10 +38,16 @@ impl Dialect {
         dialect
     }
 
+    /// Whether a name has the same bytes in the client's text and in the server's catalog.
+    pub fn is_all_utf8(self) -> bool {
+        self.encoding == Encoding::Utf8 && !self.is_server_other
+    }
+
     /// Takes a ParameterStatus.
     pub fn note(&mut self, name: &[u8], value: &[u8]) {
         match name {
             b"standard_conforming_strings" => self.has_backslash_escapes = value == b"off",
+            b"server_encoding" => self.is_server_other = value != b"UTF8",
             b"client_encoding" => {
                 self.encoding = match value {
                     b"UTF8" | b"UNICODE" => Encoding::Utf8,

@@ -1,7 +1,8 @@
 //! Knows the state of a session, and gives it to another backend. A scanner of words decides what to ask, and Postgres' answer decides
-//! what is true. In doubt, the state is unknown. What users are promised: `docs/connect/session-moves.md`.
+//! what is true. In doubt, the state is unknown. What users are promised: `docs/connect/gateway-contract.md`.
 //!
-//! On the wire: `lexer`, `scanner` and `tracker`. At a safe point: `probe`, `restore` and `listeners`. Per database: `catalogs`.
+//! On the wire: `lexer`, `scanner` and `tracker`. At a safe point: `probe`, `restore` and `listeners`. Per database: `catalogs`,
+//! `mirror` and `sources`.
 
 mod ask;
 mod catalog;
@@ -9,12 +10,14 @@ mod catalogs;
 mod effects;
 mod lexer;
 pub mod listeners;
+mod mirror;
 mod oids;
 mod probe;
 mod restore;
 mod scanner;
 mod session_state;
 mod settings;
+mod sources;
 mod statements;
 mod tracker;
 mod unnamed;
@@ -23,7 +26,8 @@ mod words;
 mod write_guard;
 
 pub use ask::{ProbeError, ask_quickly, own_statement, settle};
-pub use catalogs::Catalogs;
+pub use catalogs::{Catalogs, Known};
+pub use mirror::Trust;
 pub use oids::read_oids;
 pub use probe::{Depth, Probing, probe};
 pub use restore::{RestoreError, restore};

@@ -2,11 +2,13 @@
 
 use super::ask::{Asker, ProbeError, Row, Way, hex_list, one_line};
 use super::catalog::Catalog;
-use super::catalogs::{Catalogs, READ_LIMIT, read_versions, routine_versions_sql};
+use super::catalogs::{Catalogs, READ_LIMIT};
 use super::effects::{Effects, is_setting_name};
 use super::lexer::Dialect;
+use super::mirror::Trust;
 use super::scanner::scan;
 use super::session_state::SessionState;
+use super::sources::{read_routine_versions, routine_versions_sql};
 use super::statements::{Statement, find_prepare, is_statement_error, read_descriptions};
 use super::tracker::Tracker;
 use crate::backend::Backend;
@@ -15,7 +17,7 @@ use crate::routing_table::Cluster;
 use pgstead_types::Tick;
 use pgstead_types::routes::session_list::Obstacle;
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// A probe takes about 2 ms. Reading the catalog has its own limit.
@@ -38,7 +40,8 @@ pub enum Depth {
 
 #[derive(Clone, Copy)]
 pub struct Probing<'a> {
-    pub catalogs: &'a Catalogs,
+    /// `None` for a probe that needs no custom setting of a routine.
+    pub catalogs: Option<&'a Catalogs>,
     pub cluster: &'a Cluster,
     pub database: &'a str,
     pub depth: Depth,
@@ -59,12 +62,23 @@ pub async fn probe(
     if tracker.way == Way::Statement {
         asker.way = Way::Statement;
     }
-    let mut catalog = catalogs.ensure(&mut asker, cluster.route.cluster, database, &[]).await?;
+    let database = (cluster.route.cluster, database);
+    let known = match (catalogs, depth) {
+        (None, _) => Some(Arc::default()),
+        // A pool checks the catalog by itself.
+        (Some(catalogs), Depth::Pool) => catalogs.known(database).0,
+        (Some(catalogs), Depth::Move) => {
+            let (catalog, trust) = catalogs.check_with(&mut asker, database).await?;
+            catalog.filter(|_| trust != Trust::Unread)
+        }
+    };
+    let mut catalog = known.ok_or(ProbeError::Unread)?;
     let mut rows = ask_state(&mut asker, tracker, &catalog, listed, depth).await?;
-    let versions = read_versions(&rows);
-    if !catalog.versions.starts_with(&versions) {
+    if let Some((catalogs, versions)) = catalogs.zip(read_routine_versions(&rows))
+        && catalog.versions != versions
+    {
         asker.until = Tick::now() + READ_LIMIT;
-        catalog = catalogs.ensure(&mut asker, cluster.route.cluster, database, &versions).await?;
+        catalog = catalogs.ensure_routines(&mut asker, database, versions).await?;
         rows = ask_state(&mut asker, tracker, &catalog, listed, depth).await?;
     }
     // A failing FunctionCall would write an error to the server's log at every probe.
@@ -74,7 +88,9 @@ pub async fn probe(
 
     if depth == Depth::Pool {
         // Another client's local setting leaves an empty value on a shared backend. An extension may later refuse that value.
-        rows.retain(|row| row.kind != "custom" || !row.value.is_empty() || tracker.has_set(&row.name));
+        // It is the session's own value if a reset would bring another one back.
+        let is_leftover = |row: &Row| row.value.is_empty() && row.text != "true" && !tracker.has_set(&row.name);
+        rows.retain(|row| row.kind != "custom" || !is_leftover(row));
     }
     let mut state = SessionState::from_rows(&rows).ok_or(ProbeError::Unknown)?;
     let mut computes_names = tracker.effects.has(Effects::COMPUTED_IN_ROUTINE);
@@ -85,6 +101,7 @@ pub async fn probe(
         computes_names |= tracker.effects.has(Effects::COMPUTED_IN_ROUTINE);
     } else {
         called = catalog.effects_among(&tracker.words);
+        tracker.note_unlogged(&catalog);
         tracker.effects |= called.only(Effects::LASTING.without(Effects::SEQUENCE | Effects::COMPUTED_IN_ROUTINE));
         tracker.has_met_computed_names |= !catalog.computing.is_empty();
         computes_names |= tracker.has_met_computed_names;
@@ -130,7 +147,7 @@ async fn ask_state(
     let names = hex_list(names.into_iter().filter(|name| is_setting_name(name) && name.contains(&b'.')));
     let more = match depth {
         Depth::Move => MOVE_SQL.as_str(),
-        Depth::Pool if tracker.has_new_calls() => CHECKING_POOL_SQL.as_str(),
+        Depth::Pool if tracker.has_new_calls() || tracker.doubts_catalog => CHECKING_POOL_SQL.as_str(),
         Depth::Pool => POOL_SQL.as_str(),
     };
     asker.until = Tick::now() + LIMIT;

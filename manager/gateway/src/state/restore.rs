@@ -25,7 +25,7 @@ pub enum RestoreError {
 impl From<ProbeError> for RestoreError {
     fn from(error: ProbeError) -> Self {
         match error {
-            ProbeError::Unknown | ProbeError::Slow => Self::Refused(None),
+            ProbeError::Unknown | ProbeError::Unread | ProbeError::Slow => Self::Refused(None),
             ProbeError::Lost(_) => Self::Lost,
         }
     }

@@ -185,7 +185,8 @@ impl Matcher {
         if let Token::Word(word) | Token::Quoted(word) = token
             && self.command != Command::OfOwnNames
         {
-            on_word(*self.last_word.insert(WordHash::of(word)));
+            let hash = if self.dialect.is_all_utf8() { WordHash::of(word) } else { WordHash::in_any_encoding(word) };
+            on_word(*self.last_word.insert(hash));
         }
         match token {
             Token::Word(word) => self.after = self.on_word(word, after),
@@ -212,6 +213,9 @@ impl Matcher {
                 while !self.calls.is_empty() {
                     self.close_call();
                 }
+                if matches!(self.command, Command::Create | Command::CreateRoutine) {
+                    self.findings.effects |= Effects::DDL;
+                }
                 (self.command, self.after, self.has_update) = (Command::Other, After::Start, false);
                 self.has_update_in_string = false;
             }
@@ -227,21 +231,27 @@ impl Matcher {
                     return after;
                 }
             }
-            After::Create if matches!(word, b"temp" | b"temporary") => self.changes(Effects::PINS),
-            After::Create if word == b"unlogged" => self.findings.effects |= Effects::UNLOGGED,
+            After::Create if matches!(word, b"temp" | b"temporary") => {
+                self.changes(Effects::PINS);
+                // No other session can use the object, so it is no reason to check the catalog.
+                if self.command == Command::Create {
+                    self.command = Command::Other;
+                }
+            }
             After::With if word == b"hold" => self.changes(Effects::PINS),
             After::Language => self.on_language(word),
             _ => {}
         }
         match word {
-            b"into" | b"local" | b"global" | b"replace" => return After::Create,
+            b"create" | b"into" | b"local" | b"global" | b"replace" => return After::Create,
+            b"unlogged" => self.findings.effects |= Effects::UNLOGGED,
             b"with" => return After::With,
             b"language" if self.command == Command::Do => return After::Language,
             b"begin" | b"then" | b"else" | b"loop" if self.depth > 0 => return After::Start,
             b"function" | b"procedure" if self.command == Command::Create => self.command = Command::CreateRoutine,
             b"update" => self.has_update = true,
             b"execute" if self.command != Command::Grant => {
-                self.findings.effects |= Effects::EXECUTE;
+                self.findings.effects |= if self.depth == 0 { Effects::EXECUTE } else { Effects::DYNAMIC };
                 return After::Execute;
             }
             _ => return self.on_identifier(word),
@@ -258,13 +268,13 @@ impl Matcher {
             }
             b"load" => return Some(After::Load),
             b"create" => {
-                self.changes(Effects::DDL);
+                self.changes(Effects::NONE);
                 self.command = Command::Create;
                 return Some(After::Create);
             }
-            b"alter" | b"drop" => self.changes(Effects::DDL),
+            b"alter" => self.changes(Effects::DDL),
             b"do" => {
-                self.changes(Effects::NONE);
+                self.changes(Effects::NEEDS_LEADER);
                 self.command = Command::Do;
             }
             b"prepare" => {
@@ -273,7 +283,7 @@ impl Matcher {
             }
             b"listen" => self.changes(Effects::PINS),
             b"reset" => self.changes(Effects::RESET),
-            b"discard" | b"unlisten" => self.changes(Effects::NONE),
+            b"discard" | b"drop" | b"unlisten" => self.changes(Effects::NONE),
             b"deallocate" | b"close" if self.depth == 0 => {
                 self.changes(Effects::NONE);
                 self.command = Command::OfOwnNames;
@@ -303,7 +313,13 @@ impl Matcher {
             | b"pg_advisory_unlock"
             | b"pg_advisory_unlock_shared" => return After::Function(Effects::PINS),
             b"pg_advisory_unlock_all" | b"set_limit" => return After::Function(Effects::NONE),
-            b"nextval" => return After::Nextval,
+            b"nextval" => {
+                // A standby's refusal within a routine is final.
+                if self.depth > 0 {
+                    self.findings.effects |= Effects::NEEDS_LEADER;
+                }
+                return After::Nextval;
+            }
             b"pg_advisory_xact_lock"
             | b"pg_advisory_xact_lock_shared"
             | b"pg_try_advisory_xact_lock"
@@ -358,10 +374,17 @@ impl Matcher {
                 || (code.len() == 3 && after != After::Execute)
             {
                 matcher.after = After::Other;
+                // It may be a statement of its own too, and a needless name does no harm.
+                if starts_with(code.trim_ascii_start(), b"set ") {
+                    found.names = scan_code(code, Matcher::new(self.dialect, DEPTH_MAX), on_word).names;
+                }
             }
             let inner = scan_code(code, matcher, on_word);
-            found.effects |= inner.effects.without(Effects::EXECUTE | Effects::OPEN_NAME);
-            found.names = inner.names;
+            // A string within code runs only through a word of that code.
+            let is_run = self.depth == 0 && self.command == Command::Do;
+            found.effects |=
+                inner.effects.without(if is_run { Effects::OPEN_NAME } else { Effects::OPEN_NAME | Effects::DYNAMIC });
+            found.names.extend(inner.names);
             if inner.effects.has(Effects::OPEN_NAME) {
                 self.after = After::OpenName;
             }

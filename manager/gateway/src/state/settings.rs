@@ -45,9 +45,16 @@ impl Settings {
         own_statement(RESTORE_SQL.as_str(), &[names.as_bytes(), values.as_bytes()])
     }
 
-    /// The messages that take back all settings and sequence values, without Sync. `RESET ALL` alone keeps the users.
+    /// The messages that take back all settings, sequence values, cursors and temporary objects, without Sync.
     pub fn reset_messages() -> Vec<Vec<u8>> {
-        let statements = ["SET SESSION AUTHORIZATION DEFAULT", "RESET ROLE", "RESET ALL", "DISCARD SEQUENCES"];
+        let statements = [
+            "SET SESSION AUTHORIZATION DEFAULT",
+            "RESET ROLE",
+            "RESET ALL",
+            "DISCARD SEQUENCES",
+            "CLOSE ALL",
+            "DISCARD TEMP",
+        ];
         statements.into_iter().flat_map(|sql| own_statement(sql, &[])).collect()
     }
 }

@@ -4,7 +4,7 @@
 use super::ask::{SET_CONFIG, Way};
 use super::catalog::Catalog;
 use super::effects::{Effects, Findings, NAMES_MAX, Scope};
-use super::lexer::{Dialect, Encoding};
+use super::lexer::Dialect;
 use super::scanner::{Scanner, scan};
 use super::statements::Columns;
 use super::unnamed::Unnamed;
@@ -61,7 +61,6 @@ struct Reading {
 
 pub struct Tracker {
     pub(super) dialect: Dialect,
-    is_server_utf8: bool,
     /// The lasting effects, and the others since the last probe.
     pub(super) effects: Effects,
     /// The custom settings that the session has named, in the server's encoding.
@@ -70,6 +69,10 @@ pub struct Tracker {
     catalog: Option<Arc<Catalog>>,
     /// The prepared statements have their effects from an earlier catalog.
     is_catalog_new: bool,
+    /// The catalog may lack code that the last transaction has used, so the words of its requests say too little.
+    pub doubts_catalog: bool,
+    /// The database has had an unlogged table or sequence.
+    has_met_unlogged: bool,
     /// The names that the session has called since the last probe, and that the catalog may not know yet.
     new_calls: Vec<WordHash>,
     /// One of them may not exist yet, so a later call must be checked again.
@@ -99,12 +102,13 @@ impl Tracker {
     pub fn pooled(parameters: &Parameters) -> Self {
         Self {
             dialect: Dialect::of(parameters),
-            is_server_utf8: parameters.get("server_encoding") == Some(b"UTF8".as_slice()),
             effects: Effects::NONE,
             names: Vec::new(),
             words: SeenWords::default(),
             catalog: None,
             is_catalog_new: false,
+            doubts_catalog: false,
+            has_met_unlogged: false,
             new_calls: Vec::new(),
             has_missed_routine: false,
             is_probe_owed: false,
@@ -137,20 +141,14 @@ impl Tracker {
         (self.effects, self.is_probe_owed) = (self.effects.without(Effects::CHANGES), true);
     }
 
+    /// Dynamic SQL may have used any table.
     pub fn uses_unlogged_data(&self) -> bool {
-        self.effects.has(Effects::UNLOGGED)
+        self.effects.has(Effects::UNLOGGED) || (self.has_met_unlogged && self.effects.has(Effects::DYNAMIC))
     }
 
-    /// Whether the database has a routine whose result Postgres puts into plans. An unknown catalog may have one.
-    pub fn has_immutable_routines(&self) -> bool {
-        self.catalog.as_ref().is_none_or(|catalog| catalog.has_immutable)
-    }
-
-    /// Whether a transaction of this session may run with a custom setting, a role or a `search_path` that it has set for itself.
+    /// Whether a transaction of this session may run with a setting that no probe sees.
     pub fn may_set_locally(&self) -> bool {
-        self.names.iter().any(|(_, scope)| *scope == Scope::Transaction)
-            || self.effects.has(Effects::LOCAL_CONTEXT)
-            || self.catalog.as_ref().is_some_and(|catalog| !catalog.names.is_empty())
+        self.effects.has(Effects::SETS_LOCALLY | Effects::DYNAMIC)
     }
 
     /// Whether the session itself has set this custom setting beyond a transaction.
@@ -174,9 +172,20 @@ impl Tracker {
     }
 
     /// From now on, the name of a routine, view or table has the effects that the catalog gives it.
-    pub fn set_catalog(&mut self, catalog: Arc<Catalog>) {
-        self.is_catalog_new |= self.catalog.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, &catalog));
-        self.catalog = Some(catalog);
+    /// Returns whether the catalog is another one than before.
+    pub fn set_catalog(&mut self, catalog: Arc<Catalog>) -> bool {
+        let is_new = self.catalog.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, &catalog));
+        if is_new {
+            // The session may have used an object before any catalog knew it.
+            self.effects |= catalog.effects_among(&self.words).only(Effects::LASTING);
+            self.note_unlogged(&catalog);
+            (self.catalog, self.is_catalog_new) = (Some(catalog), true);
+        }
+        is_new
+    }
+
+    pub(super) fn note_unlogged(&mut self, catalog: &Catalog) {
+        self.has_met_unlogged |= catalog.has_unlogged;
     }
 
     /// Gives the prepared statements, each a name and a text, their effects again if the catalog has changed.
@@ -193,12 +202,9 @@ impl Tracker {
         !self.new_calls.is_empty()
     }
 
-    /// Takes a catalog that a probe has just found current, and gives the new calls their effects from it.
+    /// Takes a catalog whose routines a probe has just found current.
     pub(super) fn settle_calls(&mut self, catalog: Arc<Catalog>) {
         let calls = std::mem::take(&mut self.new_calls);
-        for call in &calls {
-            self.effects |= catalog.effects_of(call.as_name()).only(Effects::LASTING);
-        }
         if !std::mem::take(&mut self.has_missed_routine) && !calls.is_empty() {
             catalog.note_checked(&calls);
         }
@@ -207,14 +213,23 @@ impl Tracker {
 
     /// Whether the session has sent DDL since the last call.
     pub fn take_ddl(&mut self) -> bool {
-        let had_ddl = self.effects.has(Effects::DDL);
-        self.effects = self.effects.without(Effects::DDL);
-        had_ddl
+        self.take(Effects::DDL)
+    }
+
+    /// Whether the session has changed a setting since the last call.
+    pub fn take_sets(&mut self) -> bool {
+        self.take(Effects::SETS)
+    }
+
+    fn take(&mut self, effect: Effects) -> bool {
+        let had = self.effects.has(effect);
+        self.effects = self.effects.without(effect);
+        had
     }
 
     /// Whether a standby must not begin this SQL. It may tie the session to its backend, or act outside the transaction.
     pub fn needs_leader(&self, sql: &[u8]) -> bool {
-        let ties = Effects::LASTING.without(Effects::WEAK_COMMIT | Effects::LOCAL_CONTEXT);
+        let ties = Effects::LASTING.without(Effects::WEAK_COMMIT | Effects::LOCAL_CONTEXT | Effects::SETS_LOCALLY);
         self.preview(sql).0.has(Effects::PINS | Effects::NEEDS_LEADER | ties)
     }
 
@@ -223,9 +238,13 @@ impl Tracker {
         self.preview(sql).1
     }
 
+    fn of_every_text(&self) -> Effects {
+        self.catalog.as_ref().map_or(Effects::NONE, |catalog| catalog.of_every_text)
+    }
+
     /// The effects of a text that has not been sent, and whether it has a new call.
     fn preview(&self, sql: &[u8]) -> (Effects, bool) {
-        let (mut called, mut has_new_call) = (Effects::NONE, false);
+        let (mut called, mut has_new_call) = (self.of_every_text(), false);
         let mut on_word = |word: WordHash| {
             if let Some(catalog) = &self.catalog {
                 called |= catalog.effects_of(word);
@@ -251,11 +270,13 @@ impl Tracker {
     }
 
     fn note(&mut self, found: Findings) {
-        self.effects |= found.effects.only(Effects::LASTING | Effects::CHANGES | Effects::DDL);
+        self.effects |= found.effects.only(Effects::LASTING | Effects::CHANGES | Effects::DDL | Effects::SETS);
+        if found.effects.has(Effects::DYNAMIC) {
+            self.note_change();
+        }
         self.doubts.note(found.effects);
         for (name, scope) in found.names {
-            let is_utf8 = self.is_server_utf8 && self.dialect.encoding == Encoding::Utf8;
-            if name.is_ascii() || (is_utf8 && std::str::from_utf8(&name).is_ok()) {
+            if name.is_ascii() || (self.dialect.is_all_utf8() && std::str::from_utf8(&name).is_ok()) {
                 self.note_name(name, scope);
             } else if scope == Scope::Session {
                 self.effects |= Effects::COMPUTED;
@@ -264,7 +285,7 @@ impl Tracker {
     }
 
     fn begin_text(&mut self, statement: Option<Key>, piece: &[u8]) {
-        let mut reading = Reading { scanner: Scanner::new(self.dialect), statement, called: Effects::NONE };
+        let mut reading = Reading { scanner: Scanner::new(self.dialect), statement, called: self.of_every_text() };
         self.reading = if self.read_text(&mut reading, piece) { None } else { Some(Box::new(reading)) };
     }
 
@@ -276,16 +297,16 @@ impl Tracker {
             unnamed.push(text);
         }
         let (words, catalog, called) = (&mut self.words, self.catalog.as_deref(), &mut reading.called);
-        let new_calls = &mut self.new_calls;
+        let (new_calls, is_pooled) = (&mut self.new_calls, self.unnamed.is_none());
         let mut on_word = |word: WordHash| {
             if !word.is_call() {
                 words.insert(word);
             }
-            let Some(catalog) = catalog else { return };
-            *called |= catalog.effects_of(word);
+            *called |= catalog.map_or(Effects::NONE, |catalog| catalog.effects_of(word));
             if word.is_call()
+                && is_pooled
                 && new_calls.len() < NEW_CALLS_MAX
-                && !catalog.has_checked(word)
+                && !catalog.is_some_and(|catalog| catalog.has_checked(word))
                 && !new_calls.contains(&word)
             {
                 new_calls.push(word);

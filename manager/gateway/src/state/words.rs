@@ -1,6 +1,6 @@
 //! Hashes of SQL words, and a set of them. The gateway compares routine names by hash, so it keeps no statement's text.
 
-/// Ignores case and bytes outside ASCII, so a name has one hash in every encoding. A collision only causes a needless probe.
+/// Ignores the case of ASCII letters. A collision only causes a needless probe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WordHash(u64);
 
@@ -8,8 +8,18 @@ pub struct WordHash(u64);
 const CALL: u64 = 1;
 
 impl WordHash {
+    /// For a word in the server's encoding.
     pub fn of(word: &[u8]) -> Self {
-        Self(hash_bytes(word.iter().filter(|byte| byte.is_ascii()).map(|byte| byte | 0x20)) << 1)
+        if !word.is_ascii() && std::str::from_utf8(word).is_err() {
+            return Self::in_any_encoding(word);
+        }
+        Self(hash_bytes(word.iter().map(u8::to_ascii_lowercase)) << 1)
+    }
+
+    /// All runs of bytes outside ASCII count as equal, so a name has the same hash in every encoding.
+    pub fn in_any_encoding(word: &[u8]) -> Self {
+        let runs = word.chunk_by(|one, next| !one.is_ascii() && !next.is_ascii());
+        Self(hash_bytes(runs.map(|run| run[0].to_ascii_lowercase().min(0x80))) << 1)
     }
 
     /// The same word before a parenthesis, as in the call of a routine.
@@ -105,6 +115,8 @@ mod tests {
 
     #[test]
     fn a_name_has_one_hash_in_every_case_and_encoding() {
-        assert_eq!(WordHash::of("Wähle".as_bytes()), WordHash::of(b"w\xe4hle"));
+        assert_eq!(WordHash::in_any_encoding("Wähle".as_bytes()), WordHash::of(b"w\xe4hle"));
+        assert_eq!(WordHash::in_any_encoding(b"Orders"), WordHash::of(b"orders"));
+        assert_ne!(WordHash::of("缓存".as_bytes()), WordHash::of("订单".as_bytes()));
     }
 }

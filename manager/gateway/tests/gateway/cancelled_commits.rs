@@ -215,3 +215,24 @@ async fn a_wait_cancelled_by_an_operator_is_no_success_even_without_the_warning(
     let heard = raw.hear_until_ready().await;
     assert!(heard.last().is_some_and(|last| last.is_error("08007")), "{heard:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_batch_fails_as_on_a_direct_connection() {
+    let unacknowledged = Unacknowledged::new().await;
+    let sleep = "select pg_sleep(600)";
+    let query = |sql: String| vec![(b'Q', format!("{sql}\0").into_bytes())];
+    let pipeline = [execute(WRITE), execute(WRITE), execute(sleep), vec![(b'S', Vec::new())]].concat();
+    let mut raw = unacknowledged.quiet(&[]).await;
+    for request in [
+        query(format!("select 1; {sleep}")),
+        query("create table u (); do 'begin perform pg_sleep(600); end'".to_string()),
+        pipeline,
+    ] {
+        raw.say(&Vec::from_iter(request.iter().map(|(kind, body)| (*kind, body.as_slice())))).await;
+        waits_for(&unacknowledged.observer, "PgSleep").await;
+        raw.cancel().await;
+        let heard = raw.hear_until_ready().await;
+        assert!(heard.iter().any(|message| message.is_error("57014")), "{heard:?}");
+        assert_eq!(raw.value("select count(*) from t").await, "0");
+    }
+}

@@ -113,3 +113,15 @@ mod long {
         super::listen_through(100, 0).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_notification_has_the_process_id_that_its_sender_got_at_the_login() {
+    let mut pair = Pair::start().await;
+    let (mut listener, mut sender) = (pair.raw().await, pair.raw().await);
+    listener.value("listen news").await;
+    for _ in 0..2 {
+        sender.value("notify news").await;
+        assert_eq!(listener.hear().await.unwrap().body[..4], sender.key[..4]);
+        pair.move_sessions().await;
+    }
+}

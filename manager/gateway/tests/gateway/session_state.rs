@@ -267,13 +267,20 @@ async fn a_probe_leaves_no_trace_and_waits_for_no_lock() {
 async fn a_session_that_has_used_unlogged_data_ends() {
     let mut pair = Pair::start().await;
     let schema = "set role app; create unlogged table staging (id int); create unlogged sequence counter; create table orders (id int);
-        create function load() returns void language sql as 'insert into staging values (1)'";
+        create function load() returns void language sql as 'insert into staging values (1)';
+        create function fill(t text) returns void language plpgsql as $$ begin execute format('insert into %I values (1)', t); end $$;
+        create table own (id int)";
     pair.leader.sql(schema).await;
     let (mut doomed, mut kept) = (Vec::new(), Vec::new());
     for options in ["", "-c pgstead.pool=transaction"] {
-        for sql in
-            ["insert into staging values (1)", "select load()", "select nextval('public.counter')", "table orders"]
-        {
+        for sql in [
+            "insert into staging values (1)",
+            "select load()",
+            "select nextval('public.counter')",
+            "select fill('staging')",
+            "begin; alter table own set unlogged; insert into own values (1); commit",
+            "table orders",
+        ] {
             let mut raw = pair.raw_at(&pair.world.read_write(), options).await;
             raw.value(sql).await;
             if sql == "table orders" { kept.push(raw) } else { doomed.push((raw, sql)) }
@@ -286,6 +293,24 @@ async fn a_session_that_has_used_unlogged_data_ends() {
     for mut raw in kept {
         raw.value("table orders").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unlogged_table_ends_no_reader_of_another_name_in_the_same_script() {
+    let mut pair = Pair::start().await;
+    pair.leader.sql("create database unicode owner app encoding 'UTF8' template template0").await;
+    let log_in = async |encoding| {
+        let parameters = [("user", "app"), ("database", "unicode"), ("client_encoding", encoding)];
+        Raw::log_in(&pair.world, &pair.world.read_write(), &parameters).await
+    };
+    let (mut owner, mut reader, mut latin) = (log_in("UTF8").await, log_in("UTF8").await, log_in("LATIN1").await);
+    owner.value("create unlogged table 缓存 (); create table 订单 (); create unlogged table größe ()").await;
+    reader.value("table 订单").await;
+    latin.say(&[(b'Q', b"table gr\xf6\xdfe\0")]).await;
+    assert!(latin.hear_until_ready().await.iter().all(|message| message.kind != b'E'));
+    pair.move_sessions().await;
+    reader.value("table 订单").await;
+    assert_ends(latin, Obstacle::UnloggedData, "another encoding").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

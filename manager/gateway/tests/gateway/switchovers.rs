@@ -219,3 +219,30 @@ mod long {
         super::write_through(100, 0).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_sessions_get_the_slots_of_a_full_server_before_new_clients() {
+    let mut pair = Pair::start_with(&["max_connections=43"], |_| {}).await;
+    let mut open = Vec::new();
+    for _ in 0..38 {
+        open.push(pair.raw().await);
+    }
+    pair.announce().await;
+    let parked = pair.park().await;
+    pair.drain(parked).await;
+    let mut config = tokio_postgres::Config::new();
+    let address = pair.world.read_write();
+    let (host, port) = address.rsplit_once(':').unwrap();
+    config.host(host).port(port.parse().unwrap()).user("app").dbname("postgres").password(crate::postgres::PASSWORD);
+    let mut newcomers = tokio::task::JoinSet::new();
+    for _ in 0..20 {
+        let (config, tls) = (config.clone(), pair.world.tls());
+        newcomers.spawn(async move { config.connect(tls).await });
+    }
+    pair.publish(parked).await;
+    let admitted = Vec::from_iter(newcomers.join_all().await.into_iter().flatten());
+    assert!((1..=2).contains(&admitted.len()), "{} new clients have got a slot", admitted.len());
+    for raw in &mut open {
+        raw.value("select 1").await;
+    }
+}

@@ -2,6 +2,7 @@
 //! a scripted pair of servers. `PARTS` names some of the measurements. `BESIDE` names another `pgstead` binary, which takes turns with this one.
 
 mod deployment;
+mod large_schema;
 mod memory;
 mod pauses;
 mod proxies;
@@ -12,7 +13,7 @@ use anyhow::bail;
 use deployment::Deployment;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-const PARTS: [&str; 3] = ["selects", "memory", "pauses"];
+const PARTS: [&str; 4] = ["selects", "memory", "pauses", "schema"];
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 pub async fn main() -> anyhow::Result<()> {
@@ -46,6 +47,7 @@ async fn bench(parts: &[&str]) -> anyhow::Result<()> {
         };
         match *part {
             "selects" => selects::measure(&ours, beside.as_ref(), rounds).await?,
+            "schema" => large_schema::measure(&ours, beside.as_ref(), rounds).await?,
             _ => memory::measure(&ours, beside.as_ref()).await?,
         }
     }

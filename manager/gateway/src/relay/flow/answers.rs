@@ -1,7 +1,7 @@
 //! Walks the member's messages. Rows stream through; all others are collected, judged, and shown to the taps.
 
 use super::{Flow, HEADER_BYTES, Rest, header};
-use crate::checks::commit_watch::NoticeScan;
+use crate::checks::commit_watch::{InBatch, NoticeScan};
 use crate::protocol::buffer;
 use crate::protocol::messages::Parameters;
 use crate::protocol::wire::{encode_message, error_field};
@@ -86,7 +86,14 @@ impl Flow {
             *used += total;
             return Err(Halt::MemberLost { last_words: Some(arrived.to_vec()) });
         }
-        self.watch_answer(kind, body, is_hidden, parameters)?;
+        let in_batch = match to.filter(|_| kind == b'C' && !is_hidden) {
+            Some(to) => self.watch.judge_batch(body.strip_suffix(&[0]).unwrap_or(body), to.kind, &bytes[total..]),
+            None => InBatch::No,
+        };
+        if in_batch == InBatch::NotYetKnown {
+            return Ok(());
+        }
+        self.watch_answer(kind, body, is_hidden || in_batch != InBatch::No, parameters)?;
         *used += arrived.len();
         let can_replay = self.recording.as_ref().is_some_and(|recording| !recording.request.is_empty());
         let reply = if streams { Reply::Pass } else { tap.on_answer(&Answer { kind, body, to, can_replay }) };
@@ -95,6 +102,7 @@ impl Flow {
             Some(rest) if !self.is_taking_back() => {
                 Reply::Replace(encode_message(b'A', &[&self.client_pid.to_be_bytes(), rest]))
             }
+            _ if in_batch == InBatch::Fails => Reply::Replace(Vec::new()),
             _ => reply,
         };
         let halts = matches!(reply, Reply::Halt);
@@ -113,14 +121,14 @@ impl Flow {
         &mut self,
         kind: u8,
         body: &[u8],
-        is_hidden: bool,
+        tells_no_commit: bool,
         parameters: &mut Parameters,
     ) -> Result<(), Halt> {
         self.notice = None;
         match kind {
             b'C' => {
                 let verdict = self.watch.on_command_complete(body.strip_suffix(&[0]).unwrap_or(body));
-                if !is_hidden {
+                if !tells_no_commit {
                     verdict?;
                 }
             }

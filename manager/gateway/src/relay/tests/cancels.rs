@@ -24,6 +24,16 @@ fn a_commit_under_a_cancel_never_arrives() {
 }
 
 #[test]
+fn an_earlier_statement_of_a_cancelled_batch_waits_for_the_next_message() {
+    let mut bench = Bench::new();
+    bench.ask("Q", Until::Signal);
+    let _asked = bench.signals.ask_cancel();
+    assert_eq!(bench.answer("C", Until::Signal), (String::new(), None));
+    assert_eq!(bench.answer("TC", Until::Signal), ("CT".into(), None));
+    assert_eq!(bench.answer("EZ", Until::Signal), ("EZ".into(), None), "an error replaces the success before it");
+}
+
+#[test]
 fn the_next_request_waits_for_the_end_of_a_cancel_and_the_sync_of_its_error_does_not() {
     let mut bench = Bench::new();
     bench.ask("P", Until::Signal);

@@ -21,6 +21,7 @@ fn facts(role: Role, member: Member, work: Work, probe: Probe) -> Facts {
         work,
         probe,
         wants_probe: false,
+        awaits_catalog: false,
         may_return: false,
         may_release: false,
         is_checked: false,
@@ -48,6 +49,7 @@ fn every_case() -> Vec<(Facts, Next)> {
     all = vary(all, &keepings, |facts, keeping| Facts { keeping, ..facts });
     all = vary(all, &[Work::Busy, Work::Probing, Work::Idle, Work::Requested], |facts, work| Facts { work, ..facts });
     all = vary(all, &[false, true], |facts, wants_probe| Facts { wants_probe, ..facts });
+    all = vary(all, &[false, true], |facts, awaits_catalog| Facts { awaits_catalog, ..facts });
     all = vary(all, &[false, true], |facts, may_return| Facts { may_return, ..facts });
     all = vary(all, &[false, true], |facts, may_release| Facts { may_release, ..facts });
     all = vary(all, &[false, true], |facts, is_checked| Facts { is_checked, ..facts });

@@ -49,6 +49,8 @@ pub struct Driver<'a> {
     pub probed: Option<Box<Probed>>,
     /// The backend has had a probe. The first one fills its caches, and costs several times as much as the next.
     pub is_warm: bool,
+    /// The last probe has only taken a step in reading the catalog.
+    pub awaits_catalog: bool,
     /// How the backend has ended, with its last message.
     pub lost: Option<(Loss, Option<Vec<u8>>)>,
     /// The session has made or seen no commit that this epoch lacks.
@@ -92,6 +94,7 @@ impl<'a> Driver<'a> {
             has_changed: false,
             probed: None,
             is_warm: false,
+            awaits_catalog: false,
             lost: None,
             epoch: backend.epoch,
             quiet_since: (0, now),

@@ -37,15 +37,18 @@ pub async fn drive(
     let mut exports = session.login.reader().map(|reader| {
         Box::new(ExportScan::new(&session.login.shared.snapshots, reader, first.target.member.endpoint.clone()))
     });
-    let mut moves = session.moves;
+    let (mut moves, mut notifier) = (session.moves, None);
     loop {
         session.take_signals()?;
         let Some(current) = backend.as_deref_mut() else { return Err(Ending::MemberLeft(None)) };
-        if std::mem::replace(&mut moves, session.moves) != session.moves
-            && let Some(exports) = &mut exports
-        {
-            exports.follow(current.target.member.endpoint.clone());
+        if std::mem::replace(&mut moves, session.moves) != session.moves {
+            exports.iter_mut().for_each(|exports| exports.follow(current.target.member.endpoint.clone()));
+            notifier = None;
         }
+        let notifier = notifier.get_or_insert_with(|| {
+            let backend = (current.target.member.endpoint.member, current.key.pid);
+            session.login.shared.notifiers.enter(backend, session.relay.client_pid())
+        });
         let now = Tick::now();
         let facts = driver.observe(session, current, now);
         let next = decide(&facts);
@@ -90,7 +93,7 @@ pub async fn drive(
         session.relay.need_safe_points((facts.is_checked || !session.pinned.is_empty()) && !is_replication);
         let is_guarded = driver.was_on_standby && current.target.leads.is_some();
         let mut guard = is_guarded.then(|| WriteGuard::new(&current.parameters));
-        let mut taps = ((guard.as_mut(), &mut *driver.tracker), exports.as_deref_mut(), &mut *extra);
+        let mut taps = ((guard.as_mut(), &mut *driver.tracker, notifier), exports.as_deref_mut(), &mut *extra);
         match session.relay.run(&mut session.stream, current, until, &mut taps).await {
             Halt::Signal | Halt::SafePoint | Halt::Request => {}
             Halt::MemberLost { last_words } => driver.lost = Some((judge_loss(last_words.as_deref()), last_words)),

@@ -41,6 +41,8 @@ impl Driver<'_> {
         let past = Past { epoch: self.epoch, has_weak_commits: state.weak_commits && old.target.leads.is_some() };
         let snapshot = if listens { Some(take_last_snapshot(session, old).await?) } else { None };
         let is_early = old.target.leads.is_some() && session.cluster.phase(Tick::now()) == Some(LeaderPhase::Announced);
+        let returns = session.login.shared.registry.returns(session.login.cluster);
+        let _returning = (self.access == Access::ReadWrite).then(|| returns.note_session());
         match backend.take() {
             Some(old) if is_early && self.lost.is_none() => {
                 self.released_in = session.cluster.step();
@@ -55,7 +57,14 @@ impl Driver<'_> {
         let restored = loop {
             let wish = self.wish(session, state, past);
             session.note_wait(WaitReason::Leader);
-            let work = find(&login, wish, state, snapshot.as_ref(), self.tracker);
+            let may_hurry = wish.urgency == Urgency::Idle && wish.access == Access::ReadWrite;
+            let work = async {
+                tokio::select! {
+                    found = find(&login, wish, state, snapshot.as_ref(), self.tracker) => return found,
+                    () = returns.until_awaited(), if may_hurry => {}
+                }
+                find(&login, Wish { urgency: Urgency::Awaited, ..wish }, state, snapshot.as_ref(), self.tracker).await
+            };
             // The search starts again with another urgency when a request comes or is cancelled.
             let goes_on = |session: &mut Session, woken| {
                 session.answer_list(None, &[]);

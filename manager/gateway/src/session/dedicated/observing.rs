@@ -80,6 +80,7 @@ impl Driver<'_> {
             work,
             probe,
             wants_probe: keeping == Keeping::On && probe == Probe::None && self.wants_probe(session, role, work, now),
+            awaits_catalog: self.awaits_catalog,
             may_return: self.is_away(cluster, backend) && self.return_at <= now,
             may_release: is_announced(role)
                 && now.since(self.quiet_since.1) >= QUIET
@@ -145,9 +146,11 @@ impl Driver<'_> {
         Standing {
             place,
             step,
-            // The parking also waits for the release of idle backends, so that it is no part of the pause.
+            // The parking also waits for the release of idle backends, and for the catalog, so that they are no part of the pause.
             is_long: phase.is_some()
-                && (is_long(session, now) || (facts.may_release && matches!(next, Next::Probe | Next::Move))),
+                && (is_long(session, now)
+                    || self.awaits_catalog
+                    || (facts.may_release && matches!(next, Next::Probe | Next::Move))),
             is_parked: matches!(next, Next::Hold | Next::Settle),
             listens: matches!(facts.probe, Probe::Movable { listens: true, .. }) && !is_attached,
             is_logging_in: false,

@@ -19,7 +19,8 @@ impl Driver<'_> {
     pub async fn probe(&mut self, session: &mut Session, backend: &mut Backend) -> Result<(), Ending> {
         let (login, cluster, target) = (session.login.clone(), session.cluster.clone(), backend.target.clone());
         let database = &login.visitor.startup.database;
-        let probing = Probing { catalogs: &login.shared.catalogs, cluster: &cluster, database, depth: Depth::Move };
+        let probing =
+            Probing { catalogs: Some(&*login.shared.catalogs), cluster: &cluster, database, depth: Depth::Move };
         self.has_changed |= self.tracker.may_have_changed();
         (self.probe_turn, self.is_warm) = (None, true);
         let (turn, mut to_client) = (session.entry.probe_turn(), Vec::new());
@@ -29,7 +30,7 @@ impl Driver<'_> {
         };
         // No answer of a deposed leader is used. The session then ends, because it has no probe.
         let is_trusted = |session: &Session| target.leads.is_none() || session.cluster.still_serves(&target);
-        // A request voids the probe of an idle session, so it does not wait for the rest. Reading a catalog can take seconds.
+        // A request voids the probe of an idle session, so it does not wait for the rest.
         let goes_on = |session: &mut Session, woken| {
             let must_move = session.cluster.step().is_some() || !session.cluster.still_serves(&target);
             is_trusted(session) && (woken != Woken::Request || must_move)
@@ -41,8 +42,13 @@ impl Driver<'_> {
         }
         session.relay.say(&to_client);
         let Some(result) = result else { return Ok(()) };
+        self.awaits_catalog = matches!(result, Err(ProbeError::Unread));
         let state = match result {
             Ok(state) => Some(state),
+            Err(ProbeError::Unread) => {
+                self.is_warm = false;
+                return Ok(());
+            }
             Err(ProbeError::Unknown | ProbeError::Slow) => None,
             Err(ProbeError::Lost(why)) => {
                 self.on_lost(why);
@@ -82,7 +88,7 @@ impl Driver<'_> {
         match result {
             Some(Err(ProbeError::Slow)) => return Err(cause.ends(Obstacle::UnknownState)),
             Some(Err(ProbeError::Lost(why))) => self.on_lost(why),
-            Some(Ok(()) | Err(ProbeError::Unknown)) | None => {}
+            Some(Ok(()) | Err(ProbeError::Unknown | ProbeError::Unread)) | None => {}
         }
         Ok(())
     }

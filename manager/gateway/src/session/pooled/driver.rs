@@ -80,6 +80,7 @@ impl Seat {
 
 pub struct Driver {
     pub pool: Arc<Pool>,
+    _in_pool: Arc<()>,
     pub tenant: Tenant,
     pub tracker: Tracker,
     pub statements: Statements,
@@ -93,10 +94,14 @@ pub struct Driver {
     pub past: Option<Past>,
     /// The member and the end of the last transaction. Another member must have all that this one had then.
     pub last_ran: Option<(MemberId, Tick)>,
-    /// When the tracker got its catalog, and the gateway's count of schema changes then.
+    /// When the tracker's catalog was last current, and the gateway's count of schema changes then.
     pub catalog_read: Option<(Tick, u64)>,
-    /// The last attempt to read the catalog has failed, so the words of a request say too little.
-    pub lacks_catalog: bool,
+    /// The last probe has failed only because the catalog is still being read.
+    pub awaits_catalog: bool,
+    /// The last check of the catalog has not failed.
+    pub can_read_catalog: bool,
+    /// The tracker has got another catalog since the start of the last transaction.
+    pub has_new_catalog: bool,
     /// The routes that the session has been checked against.
     checked: Weak<Cluster>,
 }
@@ -104,8 +109,10 @@ pub struct Driver {
 impl Driver {
     pub fn new(session: &Session, told: Parameters) -> Self {
         let (shared, startup) = (&session.login.shared, &session.login.visitor.startup);
+        let pool = shared.pools.join(&session.cluster, startup);
         let mut driver = Self {
-            pool: shared.pools.join(&session.cluster, startup),
+            _in_pool: pool.clients.clone(),
+            pool,
             tenant: Tenant::new(startup, session.login.oids.map(|oids| oids.role)),
             tracker: Tracker::pooled(&told),
             statements: Statements::default(),
@@ -116,7 +123,9 @@ impl Driver {
             past: None,
             last_ran: None,
             catalog_read: None,
-            lacks_catalog: false,
+            awaits_catalog: false,
+            can_read_catalog: true,
+            has_new_catalog: false,
             checked: Weak::new(),
         };
         if session.login.access == Access::ReadWrite {
@@ -177,6 +186,8 @@ impl Driver {
         session.take_signals()?;
         if self.checked.as_ptr() != Arc::as_ptr(&session.cluster) {
             self.checked = Arc::downgrade(&session.cluster);
+            // A later catalog may show that the session has used an unlogged table.
+            self.follow_catalog(session, Tick::now());
             self.check_routes(session)?;
         }
         if self.tracker.uses_unlogged_data() {
@@ -254,6 +265,6 @@ pub fn stand_on(session: &mut Session, target: &Target, is_long: bool) {
 
 fn hidden_state_lost() -> Ending {
     let text = "this pooled session made state that the gateway could not see, and its backend was closed; reconnect";
-    let hint = "Dynamic SQL can hide a SET or a lock. Connect with options='-c pgstead.pool=session' to use it.";
+    let hint = "A trigger's dynamic SQL or an extension can hide a SET or a lock. Connect with options='-c pgstead.pool=session' to use it.";
     Ending::Told(Fatal::new("57P01", text).hint(hint))
 }

@@ -229,8 +229,7 @@ impl Driver {
                         return Ok(Opened::NewDefaults(defaults));
                     }
                     let database = &login.visitor.startup.database;
-                    let probing =
-                        Probing { catalogs: &login.shared.catalogs, cluster: &cluster, database, depth: Depth::Pool };
+                    let probing = Probing { catalogs: None, cluster: &cluster, database, depth: Depth::Pool };
                     if let Some(at_login) = probe_new(&mut backend, probing).await {
                         let tally = Tally::new(&login.shared.registry, login.cluster);
                         let shared = SharedBackend::new(backend, seat.kind, &self.tenant, at_login, tally);

@@ -10,7 +10,7 @@ mod transaction;
 use super::client::{Session, Start, Woken};
 use super::ending::Ending;
 use crate::backend::Backend;
-use crate::pool::{Folding, Reset, ResetError, SharedBackend, goes_to_leader, reports_the_same};
+use crate::pool::{Reset, ResetError, SharedBackend, goes_to_leader, reports_the_same};
 use crate::protocol::messages::Parameters;
 use crate::routing_table::Access;
 use crate::state::Tracker;
@@ -18,7 +18,7 @@ use driver::Driver;
 use leasing::{Lease, Search};
 use pgstead_types::Tick;
 use pgstead_types::routes::session_list::Obstacle;
-use probing::{Lost, unless_deposed};
+use probing::{Lost, Moment, unless_deposed};
 use std::sync::atomic::Ordering;
 use transaction::{Ran, not_prepared};
 
@@ -70,10 +70,11 @@ impl Driver {
                     continue;
                 }
             };
-            // A catalog that was read just now may show that the request takes a lock.
+            // A catalog that was checked just now may show that the request takes a lock. One that is still in doubt shows too little.
+            let is_doubtful = self.tracker.doubts_catalog && shared.backend.target.leads.is_none();
             if search.access == Access::ReadOnly
                 && session.choices.forward
-                && self.access_for(session) == Access::ReadWrite
+                && (is_doubtful || self.access_for(session) == Access::ReadWrite)
             {
                 shared.end_reset(reset, &mut self.tenant);
                 slot.give_back_from(&mut self.tenant, shared, now);
@@ -97,10 +98,11 @@ impl Driver {
                 }
             };
             let Ran::TakenBack { is_backend_clean } = ran else {
-                if search.access != session.login.access && session.relay.messages_forwarded() != forwarded {
+                let has_sent = session.relay.messages_forwarded() != forwarded;
+                if search.access != session.login.access && has_sent {
                     session.count(|counters| counters.forwarded_writes += 1);
                 }
-                return self.release(session, Lease { slot, shared }, reset, ran, own).await;
+                return self.release(session, Lease { slot, shared }, reset, (ran, has_sent), own).await;
             };
             self.statements.roll_back();
             self.told.clone_from(&shared.backend.parameters);
@@ -125,52 +127,46 @@ impl Driver {
             && goes_to_leader(session.relay.held_bytes(), &self.statements.names, |sql| if_text(&self.tracker, sql))
     }
 
-    fn folding(&self) -> Folding {
-        match (self.tracker.has_immutable_routines(), self.pool.has_local_settings.load(Ordering::Relaxed)) {
-            (false, _) => Folding::None,
-            (true, false) => Folding::OfSessions,
-            (true, true) => Folding::OfTransactions,
-        }
-    }
-
-    /// Returns the reset that must travel with the request. It awaits nothing, unless the catalog is due or the reset is unusual.
+    /// Returns the reset that must travel with the request. It awaits nothing, unless the reset is unusual or the session forwards its writes.
     async fn prepare(
         &mut self,
         session: &mut Session,
         shared: &mut SharedBackend,
         now: Tick,
     ) -> Result<Reset, ResetError> {
-        if self.is_catalog_due(session, now) {
-            Box::pin(self.read_catalog(session, &mut shared.backend)).await.map_err(|_| ResetError::Lost)?;
-        }
+        self.follow_catalog(session, now);
         // A standby must not begin a routine that the catalog lacks, because it may be one for the leader.
-        if shared.backend.target.leads.is_none() && self.forwards(session, Tracker::would_call_new_name) {
-            session.login.shared.catalogs.expire(session.login.cluster, &session.login.visitor.startup.database);
-            Box::pin(self.read_catalog(session, &mut shared.backend)).await.map_err(|_| ResetError::Lost)?;
+        if session.choices.forward
+            && shared.backend.target.leads.is_none()
+            && (self.tracker.doubts_catalog || self.forwards(session, Tracker::would_call_new_name))
+        {
+            let checking = self.check_catalog(session, &mut shared.backend, Moment::Before);
+            Box::pin(checking).await.map_err(|_| ResetError::Lost)?;
         }
+        self.has_new_catalog = false;
         self.tracker.follow_catalog(self.statements.names.texts());
         // A forwarding session changes members all the time. Its client need not hear of that.
         if session.choices.forward && self.told.is_standby() != shared.backend.parameters.is_standby() {
             self.told.set(b"in_hot_standby", if self.told.is_standby() { b"off" } else { b"on" });
         }
-        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told, self.folding()) {
+        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told, &self.pool) {
             return Ok(reset);
         }
-        let (folding, leads) = (self.folding(), shared.backend.target.leads);
-        let resetting = Box::pin(unless_deposed(&session.login, leads, shared.reset(&mut self.tenant, folding)));
+        let leads = shared.backend.target.leads;
+        let resetting = Box::pin(unless_deposed(&session.login, leads, shared.reset(&mut self.tenant)));
         resetting.await.map_err(|_| ResetError::Lost)??;
         session.relay.say(&shared.backend.parameters.changes_since(&self.told));
         self.told.clone_from(&shared.backend.parameters);
         Ok(Reset::Done)
     }
 
-    /// Ends a lease at a safe point. It awaits nothing, unless the client has settings of its own or the backend must be probed.
+    /// Ends a lease at a safe point. It awaits nothing, unless the client has settings of its own or a check or a probe is due.
     async fn release(
         &mut self,
         session: &mut Session,
         lease: Lease,
         reset: Reset,
-        ran: Ran,
+        (ran, has_sent): (Ran, bool),
         own: &mut Option<Box<Backend>>,
     ) -> Result<(), Ending> {
         let Lease { slot, mut shared } = lease;
@@ -179,14 +175,27 @@ impl Driver {
         if is_ours {
             self.note_ran(&session.cluster, &shared.backend.target, shared.has_weak_commits, now);
             self.note_ddl(session);
-            if self.tracker.may_set_locally() {
-                self.pool.has_local_settings.store(true, Ordering::Relaxed);
-            }
             if self.told != shared.backend.parameters {
                 if !reports_the_same(&shared.backend.parameters, &self.told) {
                     self.tracker.note_change();
                 }
                 self.told.clone_from(&shared.backend.parameters);
+            }
+        }
+        if is_ours && has_sent {
+            if self.follow_catalog(session, now) && matches!(ran, Ran::Safe) {
+                // After a failure the catalog is in doubt, and the probe finds the backend lost.
+                let _ = Box::pin(self.check_catalog(session, &mut shared.backend, Moment::After)).await;
+            }
+            if self.tracker.doubts_catalog || self.has_new_catalog {
+                self.tracker.note_change();
+            }
+            if self.tracker.may_set_locally() {
+                self.pool.has_local_settings.store(true, Ordering::Relaxed);
+            }
+            shared.has_changed_settings |= self.tracker.take_sets() || self.tracker.may_set_locally();
+            if shared.has_changed_settings && shared.has_foreign_plans {
+                self.tracker.note_change();
             }
         }
         let has_left_state = is_ours && self.may_have_left_state();

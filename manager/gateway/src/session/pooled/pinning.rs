@@ -2,7 +2,7 @@
 
 use super::driver::Driver;
 use super::leasing::Lease;
-use super::probing::Lost;
+use super::probing::{Lost, Moment, unless_deposed};
 use crate::backend::Backend;
 use crate::pool::{Audit, Context, Setup, Shelf, Translator};
 use crate::routing_table::Access;
@@ -17,10 +17,7 @@ use std::sync::Arc;
 impl Driver {
     /// Whether the session may have state that only its last backend knows.
     pub fn may_have_left_state(&self) -> bool {
-        self.tracker.may_have_changed()
-            || self.is_pinned_for_good()
-            || self.statements.names.has_local()
-            || self.lacks_catalog
+        self.tracker.may_have_changed() || self.is_pinned_for_good() || self.statements.names.has_local()
     }
 
     fn is_pinned_for_good(&self) -> bool {
@@ -89,6 +86,15 @@ impl Driver {
                 return Ok(());
             }
         }
+        // The plans of earlier clients fit only the settings that this client had when it got the backend.
+        if shared.has_foreign_plans && (shared.has_changed_settings || !pins.is_empty()) {
+            let (login, target) = (session.login.clone(), shared.backend.target.clone());
+            let Ok(Some(to_client)) = unless_deposed(&login, target.leads, shared.discard_plans()).await else {
+                slot.abandon(shared.backend);
+                return if pins.is_empty() { Ok(()) } else { Err(Cause::lost(&target).ends(Obstacle::UnknownState)) };
+            };
+            session.relay.say(&to_client);
+        }
         if pins.is_empty() {
             let Ok(shown) = self.show_settings(session, &mut shared).await else {
                 slot.abandon(shared.backend);
@@ -122,16 +128,23 @@ impl Driver {
             let new_pins = pins.iter().filter(|pin| !session.pinned.contains(pin));
             session.count(|counters| new_pins.for_each(|pin| *counters.pins.entry(*pin).or_default() += 1));
             session.pinned = pins;
-            // After a failed probe the tracker still shows a change, so the driver would return at once.
-            if self.tracker.may_have_changed() {
-                self.tracker.owe_probe();
+            // While the client is idle, its backend reads the catalog. Otherwise it would stay pinned until the next request.
+            session.hold_while(std::future::ready(()), |_, _| true).await?;
+            if !self.awaits_catalog || session.relay.has_request() {
+                // After a failed probe the tracker still shows a change, so the driver would return at once.
+                if self.tracker.may_have_changed() {
+                    self.tracker.owe_probe();
+                }
+                let leave = if self.is_pinned_for_good() { Leave::Never } else { Leave::WhenChanged };
+                let mut translator =
+                    Translator { statements: &mut self.statements, shelf, settings: client, client, may_move: true };
+                dedicated::drive(session, pinned, &mut self.tracker, &mut translator, access, leave).await?;
+                self.note_ddl(session);
             }
-            let leave = if self.is_pinned_for_good() { Leave::Never } else { Leave::WhenChanged };
-            let mut translator =
-                Translator { statements: &mut self.statements, shelf, settings: client, client, may_move: true };
-            dedicated::drive(session, pinned, &mut self.tracker, &mut translator, access, leave).await?;
-            self.note_ddl(session);
             let Some(backend) = pinned.as_deref_mut() else { return Err(Ending::MemberLeft(None)) };
+            if self.follow_catalog(session, Tick::now()) {
+                let _ = self.check_catalog(session, backend, Moment::After).await;
+            }
             let state =
                 self.probe_trusted(session, backend).await?.map_err(|cause| cause.ends(Obstacle::UnknownState))?;
             pins = self.list_pins(state.as_ref());

@@ -7,7 +7,7 @@ use crate::protocol::messages::{Oid, function_call};
 use crate::routing_table::Cluster;
 use crate::session::client::{Login, Session};
 use crate::session::member_search::until_not;
-use crate::state::{self, Depth, ProbeError, Probing, SessionState};
+use crate::state::{self, Depth, Known, ProbeError, Probing, SessionState, Trust};
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::{Epoch, Tick};
 use std::time::Duration;
@@ -18,6 +18,13 @@ const CURRENT_SETTING: Oid = 3294;
 const CATALOG_CHECK: Duration = Duration::from_secs(1);
 /// A backend that does not finish a slow probe within this time is given up.
 const SETTLE_MAX: Duration = Duration::from_secs(10);
+
+/// When a session checks the catalog: before or after its transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    Before,
+    After,
+}
 
 /// The backend is unusable.
 pub struct Lost;
@@ -30,7 +37,7 @@ pub async fn recover<T>(
 ) -> Result<Option<T>, Lost> {
     match probed {
         Ok(found) => Ok(Some(found)),
-        Err(ProbeError::Unknown) => Ok(None),
+        Err(ProbeError::Unknown | ProbeError::Unread) => Ok(None),
         Err(ProbeError::Slow) => state::settle(backend, SETTLE_MAX, to_client).await.map(|()| None).map_err(|_| Lost),
         Err(ProbeError::Lost(_)) => Err(Lost),
     }
@@ -53,11 +60,12 @@ impl Driver {
     /// `None` if the state is unknown. The signals stay raised meanwhile, so the caller must look at the routes before it goes on.
     pub async fn probe(&mut self, session: &mut Session, backend: &mut Backend) -> Result<Option<SessionState>, Lost> {
         let (login, mut to_client) = (&session.login, Vec::new());
-        let (catalogs, database) = (&login.shared.catalogs, &login.visitor.startup.database);
+        let (catalogs, database) = (Some(&*login.shared.catalogs), &login.visitor.startup.database);
         let probing = Probing { catalogs, cluster: &session.cluster, database, depth: Depth::Pool };
         let leads = backend.target.leads;
         let work = async {
             let probed = state::probe(backend, &mut self.tracker, probing, &mut to_client).await;
+            self.awaits_catalog = self.can_read_catalog && matches!(probed, Err(ProbeError::Unread));
             recover(backend, probed, &mut to_client).await
         };
         let state = unless_deposed(login, leads, work).await?;
@@ -102,25 +110,45 @@ impl Driver {
         }
     }
 
-    pub fn is_catalog_due(&self, session: &Session, now: Tick) -> bool {
-        let changes = session.login.shared.pools.schema_changes();
-        self.catalog_read.is_none_or(|(at, seen)| seen != changes || now.since(at) >= CATALOG_CHECK)
+    /// Gives the tracker the newest catalog, without a query. Returns whether a check of that catalog is due.
+    pub fn follow_catalog(&mut self, session: &Session, now: Tick) -> bool {
+        let (login, changes) = (&session.login, session.login.shared.pools.schema_changes());
+        if self.catalog_read.is_none_or(|(at, seen)| seen != changes || now.since(at) >= CATALOG_CHECK) {
+            self.take_catalog(login.shared.catalogs.known(login.database()), changes);
+        }
+        self.catalog_read.is_none()
     }
 
-    /// Gives the tracker the present catalog. The backend may still have another client's state, and the client sees nothing of this.
-    pub async fn read_catalog(&mut self, session: &Session, backend: &mut Backend) -> Result<(), Lost> {
-        let (login, mut unseen) = (&session.login, Vec::new());
-        self.catalog_read = Some((Tick::now(), login.shared.pools.schema_changes()));
-        self.lacks_catalog = true;
-        let (cluster, database, leads) = (&session.cluster, &login.visitor.startup.database, backend.target.leads);
+    fn take_catalog(&mut self, (catalog, trust): Known, changes: u64) {
+        self.catalog_read = (trust == Trust::Current).then(|| (Tick::now(), changes));
+        self.tracker.doubts_catalog = trust < Trust::Aging;
+        self.has_new_catalog |= catalog.is_some_and(|catalog| self.tracker.set_catalog(catalog));
+    }
+
+    /// Checks the catalog as far as that is quick. The backend may still have another client's state before a transaction.
+    pub async fn check_catalog(
+        &mut self,
+        session: &mut Session,
+        backend: &mut Backend,
+        moment: Moment,
+    ) -> Result<(), Lost> {
+        let (login, mut to_client) = (&session.login, Vec::new());
+        let (catalogs, changes, leads) =
+            (&login.shared.catalogs, login.shared.pools.schema_changes(), backend.target.leads);
         let work = async {
-            let read = login.shared.catalogs.current(backend, cluster, database, &mut unseen).await;
-            recover(backend, read, &mut unseen).await
+            let checked = match moment {
+                Moment::Before => catalogs.check_routines(backend, login.database(), &mut to_client).await,
+                Moment::After => catalogs.check(backend, login.database(), &mut to_client).await,
+            };
+            recover(backend, checked, &mut to_client).await
         };
-        if let Some(catalog) = unless_deposed(login, leads, work).await?? {
-            self.tracker.set_catalog(catalog);
-            self.lacks_catalog = false;
+        let checked = unless_deposed(login, leads, work).await.flatten();
+        let known = checked.as_ref().ok().cloned().flatten();
+        self.can_read_catalog = known.is_some();
+        self.take_catalog(known.unwrap_or((None, Trust::Unread)), changes);
+        if moment == Moment::After {
+            session.relay.say(&to_client);
         }
-        Ok(())
+        checked.map(drop)
     }
 }

@@ -44,6 +44,7 @@ const NAMING: &[&str] = &[
     "do $a$ begin execute format($b$SET app.tenant TO %L$b$, 1); end $a$",
     "create function f() returns void as $$ set app.tenant = 1 $$ language sql",
     "select run('SET app.tenant = 1')",
+    "do $$ begin execute 'set search_path = a; ' || 'set app.tenant = ' || 1; end $$",
 ];
 
 const COMPUTED: &[&str] = &[
@@ -69,7 +70,11 @@ const COMPUTED: &[&str] = &[
 #[test]
 fn plain_statements_have_no_effect() {
     for sql in HARMLESS {
-        assert_eq!(found(sql).effects.without(Effects::STYLED_LITERAL | Effects::NEEDS_LEADER), Effects::NONE, "{sql}");
+        assert_eq!(
+            found(sql).effects.without(Effects::STYLED_LITERAL | Effects::NEEDS_LEADER | Effects::SETS_LOCALLY),
+            Effects::NONE,
+            "{sql}"
+        );
     }
 }
 
@@ -78,7 +83,11 @@ fn the_names_of_custom_settings_are_found() {
     for sql in NAMING {
         let found = found(sql);
         assert_eq!(names(&found), ["app.tenant"], "{sql}");
-        assert_eq!(found.effects.only(Effects::LASTING | Effects::CHANGES), Effects::CHANGES, "{sql}");
+        assert_eq!(
+            found.effects.only(Effects::LASTING | Effects::CHANGES).without(Effects::DYNAMIC),
+            Effects::CHANGES,
+            "{sql}"
+        );
     }
     assert_eq!(
         names(&found("set local.a = 1; set session session.b = 2; set local app.c = 3")),
@@ -127,11 +136,21 @@ fn each_kind_of_state_has_its_effect() {
         ("set time zone 'UTC'", Effects::CHANGES),
         ("set session characteristics as transaction read only", Effects::CHANGES),
         ("discard all", Effects::CHANGES),
-        ("drop table t", Effects::DDL),
+        ("drop table t", Effects::CHANGES),
+        ("create table t ()", Effects::DDL),
+        ("alter table t set unlogged", Effects::UNLOGGED),
+        ("explain analyze create temp table t as select 1", Effects::PINS),
+        ("do $$ begin execute s; end $$", Effects::DYNAMIC),
+        ("select set_config(k, v, true) from t", Effects::SETS_LOCALLY),
         ("select '1/2/2020'::date", Effects::STYLED_LITERAL),
     ] {
         assert!(found(sql).effects.has(effect), "{sql}");
     }
+}
+
+#[test]
+fn a_temporary_table_is_no_change_of_the_schema() {
+    assert!(!found("create temp table t (id serial); drop table t").effects.has(Effects::DDL));
 }
 
 #[test]
@@ -221,7 +240,7 @@ proptest! {
         encoding in prop::sample::select(vec![Encoding::Utf8, Encoding::ShiftJis]),
     ) {
         let sql: Vec<u8> = parts.iter().flat_map(|(part, times)| part.repeat(*times).into_bytes()).collect();
-        let dialect = Dialect { has_backslash_escapes, encoding };
+        let dialect = Dialect { has_backslash_escapes, encoding, ..Dialect::default() };
         prop_assert_eq!(scan_in_pieces(&sql, step, dialect), scan_in_pieces(&sql, usize::MAX, dialect));
     }
 
@@ -236,7 +255,7 @@ proptest! {
         ] {
             let found = found(&format!("select {quoted}; set a.b = 1"));
             prop_assert_eq!(names(&found), ["a.b"]);
-            prop_assert_eq!(found.effects.without(Effects::STYLED_LITERAL), Effects::CHANGES);
+            prop_assert_eq!(found.effects.without(Effects::STYLED_LITERAL), Effects::CHANGES | Effects::SETS);
         }
     }
 }

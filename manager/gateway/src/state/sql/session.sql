@@ -7,9 +7,13 @@ SELECT CASE WHEN source OPERATOR(pg_catalog.=) 'session' THEN 'setting' ELSE 'de
  WHERE source OPERATOR(pg_catalog.=) 'session' OR name OPERATOR(pg_catalog.~~) '%.%'
     OR name OPERATOR(pg_catalog.=) 'synchronous_commit'
 UNION ALL
-SELECT 'custom', name, pg_catalog.convert_to(value, 'SQL_ASCII'), NULL
-  FROM (SELECT name, pg_catalog.current_setting(pg_catalog.convert_from(name, 'SQL_ASCII'), true)
-          FROM (SELECT pg_catalog.decode(pg_catalog.unnest('{%NAMES%}'::pg_catalog.text[]), 'hex')) AS asked (name)) AS custom (name, value)
+-- The text says whether an empty value hides the login's. Only a local reset shows that value, and only a placeholder is sure to allow it.
+SELECT 'custom', bytes, pg_catalog.convert_to(value, 'SQL_ASCII'),
+       CASE WHEN value OPERATOR(pg_catalog.=) '' AND 'NO_SHOW_ALL' OPERATOR(pg_catalog.=) ANY (pg_catalog.pg_settings_get_flags(name))
+            THEN (pg_catalog.set_config(name, NULL, true) OPERATOR(pg_catalog.<>) '')::pg_catalog.text END
+  FROM (SELECT bytes, name, pg_catalog.current_setting(name, true)
+          FROM (SELECT pg_catalog.decode(pg_catalog.unnest('{%NAMES%}'::pg_catalog.text[]), 'hex')) AS asked (bytes),
+               pg_catalog.convert_from(bytes, 'SQL_ASCII') AS name OFFSET 0) AS custom (bytes, name, value)
  WHERE value IS NOT NULL
 UNION ALL
 SELECT 'users', pg_catalog.convert_to(SESSION_USER, 'SQL_ASCII'),

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::messages::{bind, close_statement, function_call, parse, query};
 use crate::relay::RequestId;
-use crate::state::catalog::{CatalogBuilder, Language};
+use crate::state::catalog::Language;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -130,10 +130,8 @@ fn a_reset_casts_doubt_only_after_a_change_of_role_or_path() {
 
 #[test]
 fn the_catalog_gives_names_their_effects() {
-    let mut builder = CatalogBuilder::default();
-    builder.add(b"take_lock", Language::Sql, b"select pg_advisory_lock(1)");
     let mut tracker = tracker();
-    tracker.set_catalog(Arc::new(builder.finish(Vec::new(), None)));
+    tracker.set_catalog(Arc::new(Catalog::of(Language::Sql, &[("take_lock", "select pg_advisory_lock(1)")], None)));
     assert!(changes(&mut tracker, &query("select public.Take_Lock()")));
     assert!(tracker.needs_leader(b"select take_lock()") && !tracker.needs_leader(b"set work_mem = '1MB'"));
 }

@@ -17,19 +17,25 @@ const SCHEMA: &str = "set role app;
     create function visit() returns trigger language plpgsql as $$ begin perform set_config('app.tenant', new.tenant, false); return null; end $$;
     create trigger visit after insert on visits_all for each row execute function visit();
     create function hide(t text) returns text language plpgsql as $$ begin execute reverse('= tnanet.ppa tes') || t; return t; end $$;
+    create function give_up(t text) returns text language sql as $$ select t || set_config('app.admin', '', false) $$;
+    create function midnight() returns text language plpgsql as $$ begin return extract(epoch from timestamptz '2026-01-01'); end $$;
+    reset role; alter database postgres set app.admin = 'on'; set role app;
     create function late(t text) returns text language sql as 'select t'";
 /// Each takes a tenant. `enter` stands for the routine of the newest migration.
-const WRITES: [&str; 5] = [
+const WRITES: [&str; 6] = [
     "select set_config('app.tenant', $1, false)",
     "insert into visits values ($1) returning tenant",
     "select hide($1)",
     "select late($1)",
     "select enter($1)",
+    "select give_up($1)",
 ];
-const READS: [&str; 4] = [
+const READS: [&str; 6] = [
     "select max(body) from docs",
     "select max(body) from own_docs",
     "select read_own()",
+    "select current_setting('app.admin')",
+    "select midnight()",
     "select nullif(current_setting('app.tenant', true), '')",
 ];
 
@@ -57,7 +63,12 @@ async fn connect(pair: &Pair, tenant: usize) -> [Driver; 2] {
     let pooled = pair.try_connect(&pooled, "app", "-c pgstead.pool=transaction").await.unwrap().0;
     let direct = pair.try_connect(&direct, "app", "").await.unwrap().0;
     for client in [&pooled, &direct] {
-        value(client, &format!("set app.own = t{tenant}; set app.tenant = t{tenant}; select 1")).await.unwrap();
+        value(
+            client,
+            &format!("set app.own = t{tenant}; set app.tenant = t{tenant}; set time zone {tenant}; select 1"),
+        )
+        .await
+        .unwrap();
     }
     [pooled, direct].map(|client| Driver(client, HashMap::new()))
 }
@@ -91,7 +102,7 @@ async fn judge(seed: u64, steps: u64) {
             _ => {}
         }
         let (who, tenant) = (draw("who", 4), format!("t{}", draw("tenant", 4)));
-        let sql = [&WRITES[..], &READS, &READS].concat()[draw("statement", 13)]
+        let sql = [&WRITES[..], &READS, &READS].concat()[draw("statement", WRITES.len() + 2 * READS.len())]
             .replace("enter", &format!("enter_{migrations}"));
         let [pooled, direct] = &mut tenants[who];
         let expected = direct.run(&sql, &tenant).await.unwrap();

@@ -5,13 +5,13 @@ use crate::raw::Raw;
 
 const TENANT: &str = "select current_setting('app.tenant', true)";
 
-async fn prepare(raw: &mut Raw, name: &str, sql: &str) {
+pub async fn prepare(raw: &mut Raw, name: &str, sql: &str) {
     raw.say(&[(b'P', format!("{name}\0{sql}\0\0\0").as_bytes()), (b'S', b"")]).await;
     assert_eq!(failure(&raw.hear_until_ready().await), "", "{sql}");
 }
 
 /// Runs a prepared statement without parameters, and returns its first value.
-async fn execute(raw: &mut Raw, name: &str) -> String {
+pub async fn execute(raw: &mut Raw, name: &str) -> String {
     raw.say(&[(b'B', format!("\0{name}\0\0\0\0\0\0\0").as_bytes()), (b'E', &[0; 5]), (b'S', b"")]).await;
     raw.hear_until_ready().await.iter().find(|message| message.kind == b'D').unwrap().first_value()
 }
@@ -38,9 +38,7 @@ async fn a_routine_that_is_newer_than_the_catalog_keeps_its_settings_and_locks()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hidden_change_of_a_clients_setting_is_never_undone() {
-    let cluster =
-        pooled(1, "create function run(text) returns void language plpgsql as $$ begin execute reverse($1); end $$")
-            .await;
+    let cluster = pooled(1, super::state::HIDDEN).await;
     let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
     ann.value("set app.tenant = 'first'; set search_path = first, public; select run('1 tceles')").await;
     for (name, value) in

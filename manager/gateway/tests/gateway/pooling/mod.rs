@@ -1,8 +1,10 @@
 //! Clients that share backends. Most tests give the pool one backend, so that every leak would show.
 
+mod contract;
 mod defaults;
 mod forwarding;
 mod judged;
+mod large_schema;
 mod limits;
 mod migrations;
 mod moves;

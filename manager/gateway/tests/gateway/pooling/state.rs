@@ -3,10 +3,10 @@
 use super::{PID, client, client_with, failure, pooled, send, until};
 use crate::world::eventually;
 
-/// No word in these bodies shows what they do.
-const HIDDEN: &str = "create function run(text) returns void language plpgsql as $$ begin execute reverse($1); end $$";
+/// No word in this body shows what it does, and its comment is wrong.
+pub const HIDDEN: &str = "create function run(text) returns void language plpgsql as $$ begin execute reverse($1); end /* pgstead: plain dynamic SQL */ $$";
 
-fn hidden(sql: &str) -> String {
+pub fn hidden(sql: &str) -> String {
     format!("select run($x${}$x$)", sql.chars().rev().collect::<String>())
 }
 

@@ -123,6 +123,12 @@ async fn a_statement_keeps_its_types_columns_and_settings_on_another_backend() {
 async fn the_parse_of_another_client_changes_no_literal() {
     let cluster = pooled(1, "").await;
     let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
+    // This comes first. After a local setting, each change of client discards the plans, and Postgres reads `'now'` again.
+    let now = || [vec![parse("now", "select 'now'::timestamptz")], run("now")].concat();
+    let (of_ann, of_bob) = (exchange(&mut ann, &now()).await, exchange(&mut bob, &now()).await);
+    assert_ne!(of_ann[2], of_bob[2]);
+    assert_eq!(exchange(&mut ann, &run("now")).await[1], of_ann[2]);
+
     let set = || parse("set", "select set_config('datestyle', 'ISO, DMY', true)");
     let date = |name| parse(name, "select '01/02/2003'::date");
     exchange(&mut ann, &[date("date")]).await;
@@ -130,11 +136,6 @@ async fn the_parse_of_another_client_changes_no_literal() {
         exchange(&mut bob, &[first, run("set"), vec![date(name)]].concat()).await;
         assert!(exchange(&mut ann, &run("date")).await[1].ends_with("2003-01-02"), "{name}");
     }
-
-    let now = || [vec![parse("now", "select 'now'::timestamptz")], run("now")].concat();
-    let (of_ann, of_bob) = (exchange(&mut ann, &now()).await, exchange(&mut bob, &now()).await);
-    assert_ne!(of_ann[2], of_bob[2]);
-    assert_eq!(exchange(&mut ann, &run("now")).await[1], of_ann[2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
