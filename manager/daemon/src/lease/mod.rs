@@ -1,11 +1,9 @@
 //! The node's side of leases: the grants from the controller, and a task per member that passes it to a leader's guard. That task is
 //! separate from the member's steps, so that a slow step cannot let the lease expire.
 
-mod ask_controller;
 mod election_refusals;
 mod renew_at_guard;
 
-pub use ask_controller::{RENEW, Renewer};
 pub use election_refusals::{PendingRefusal, RefusalQueues, Refusing};
 pub use renew_at_guard::{LeaseKeeper, REFUSE_ELECTIONS};
 

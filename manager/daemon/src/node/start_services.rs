@@ -387,7 +387,7 @@ impl<'a> Services<'a> {
         let server_logs = crate::server_logs::ServerLogs::default();
         let (run, kept) = (self.host.layout.run(), self.host.layout.server_logs());
         tasks::spawn(server_logs.clone().run(self.consensus.clone(), run, kept, stop.clone()));
-        let renewer = crate::lease::Renewer {
+        let renewer = crate::reporting::renewer::Renewer {
             consensus: self.consensus.clone(),
             controller: self.controller.clone(),
             peers: self.peers.clone(),

@@ -6,6 +6,7 @@ mod health_metrics;
 pub mod line_metrics;
 pub mod metrics;
 pub mod node_metrics;
+pub mod renewer;
 pub mod report;
 pub mod software;
 mod stream;

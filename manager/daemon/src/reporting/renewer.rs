@@ -1,8 +1,8 @@
 //! Asks the controller for this node's leases, in a task that no report delays.
 
-use super::Leases;
 use crate::controller::ControllerHandle;
 use crate::host::pace::next_beat;
+use crate::lease::Leases;
 use crate::member_state::latest_reports::Reports;
 use crate::network::calls::Call;
 use crate::network::peers::{Lane, PeerAddress, Peers};
