@@ -129,6 +129,10 @@ drivers: ## Try the printed connection strings on the real drivers, against real
 switchovers: ## Switch over 100 times while the real drivers write, and expect no error (SWITCHOVERS=n for another number)
 	@TRY=tests/drivers/switchovers/try.sh tests/drivers/run.sh $(LOCKED)
 
+.PHONY: suites
+suites: ## Run the suites of three drivers and of Postgres directly and through the gateway, as root (SUITE=asyncpg MODE=pooled for some)
+	@tests/suites/run.sh $(LOCKED)
+
 # The earlier releases: 0.1.0, 0.2.0, a later build that calls itself 0.2.0 too, and 1.0.0.
 FROM ?= 2d6163f bce2dfa d7676c0c 7e279fe6
 .PHONY: upgrade

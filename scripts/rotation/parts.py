@@ -86,6 +86,7 @@ LONG = [
     Part("microvm", 14400, command="scripts/setup.sh slow-tier && scripts/test.sh microvm", is_in_ci=False),
     *(make(target, 20) for target in ["drivers", "switchovers", "upgrade", "try-package", "try-ansible", "try-readme"]),
     *(make(target, 20) for target in ["try-reboot", "docker", "try-ci", "faults"]),
+    make("suites", 60),
     make("vm-arm64", 60),
     make("try-debian", 150),
     Part("vm", 7200, command="make vm BODIES=all", is_in_ci=False),

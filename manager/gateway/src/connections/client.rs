@@ -259,6 +259,10 @@ async fn read_packet(
         let mut packet = vec![0; 4];
         stream.read_exact(&mut packet).await.map_err(ReadError::Lost)?;
         let word = packet.first_chunk::<4>().expect("four bytes were just read");
+        // A driver that is closed while it connects sends Terminate first. It expects no error, because Postgres sends none.
+        if word == b"X\0\0\0" {
+            return Err(ReadError::Lost(std::io::ErrorKind::UnexpectedEof.into()));
+        }
         let length = startup::try_body_length(*word).map_err(|why| ReadError::Fatal(why.into()))?;
         packet.resize(4 + length, 0);
         stream.read_exact(&mut packet[4..]).await.map_err(ReadError::Lost)?;

@@ -9,7 +9,6 @@ pub(crate) mod leader_opening;
 pub(crate) mod member;
 pub(crate) mod member_socket;
 pub(crate) mod member_stream;
-pub(crate) mod notifiers;
 pub(crate) mod quiet_socket;
 pub(crate) mod signals;
 pub(crate) mod sockets;

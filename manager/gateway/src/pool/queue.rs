@@ -54,12 +54,14 @@ pub struct Queue<B> {
     granted: Vec<(ClientId, Grant<B>)>,
     /// Set while Postgres has no connection slot, so that waiting clients use the present backends.
     logins_paused: bool,
+    /// For tests: a client gets another backend for each transaction, if the pool has room.
+    pub rotates: bool,
 }
 
 impl<B> Queue<B> {
     pub fn new(size: usize) -> Self {
         let (idle, waiting, granted) = Default::default();
-        Self { size, slots_taken: 0, idle, waiting, granted, logins_paused: false }
+        Self { size, slots_taken: 0, idle, waiting, granted, logins_paused: false, rotates: false }
     }
 
     pub fn slots_taken(&self) -> usize {
@@ -87,11 +89,16 @@ impl<B> Queue<B> {
 
     fn try_grant(&mut self, request: Request) -> Option<Grant<B>> {
         let fits = |idle: &Idle<B>| idle.kind == request.kind;
-        let own = self.idle.iter().rposition(|idle| idle.last_client == Some(request.client) && fits(idle));
-        if let Some(at) = own.or_else(|| self.idle.iter().rposition(fits)) {
+        let may_log_in = self.slots_taken < self.size && !self.logins_paused;
+        let own = || self.idle.iter().rposition(|idle| idle.last_client == Some(request.client) && fits(idle));
+        let chosen = match self.rotates {
+            false => own().or_else(|| self.idle.iter().rposition(fits)),
+            true => self.idle.iter().position(fits).filter(|oldest| !may_log_in || Some(*oldest) != own()),
+        };
+        if let Some(at) = chosen {
             return Some(Grant::Backend(self.idle.remove(at).backend));
         }
-        if self.slots_taken < self.size && !self.logins_paused {
+        if may_log_in {
             self.slots_taken += 1;
             return Some(Grant::Slot(None));
         }

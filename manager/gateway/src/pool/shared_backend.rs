@@ -3,7 +3,6 @@
 use super::queue::{ClientId, Kind};
 use super::reset::{Due, Reset};
 use super::setup::{APPLICATION_NAME, IDLE_TIMEOUT, LoginUsers, Setup};
-use super::slots::Pool;
 use super::statements::Shelf;
 use super::tenant::{Identity, Tenant, next_serial};
 use crate::backend::Backend;
@@ -14,7 +13,7 @@ use pgstead_types::routes::session_list::Obstacle;
 use pgstead_types::{ClusterId, Tick};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -161,8 +160,8 @@ impl SharedBackend {
 
     /// The reset that must precede the tenant's request. `None` if it must be awaited, because it may fail, or because it changes
     /// parameters that the client has been `told`.
-    pub fn plan_reset(&mut self, tenant: &Tenant, told: &Parameters, pool: &Pool) -> Option<Reset> {
-        self.discards_plans = self.has_tainted_plans(tenant, pool);
+    pub fn plan_reset(&mut self, tenant: &Tenant, told: &Parameters, pool_sets_locally: &AtomicBool) -> Option<Reset> {
+        self.discards_plans = self.has_tainted_plans(tenant, pool_sets_locally);
         // An older backend of the same client would show it an older `currval`.
         if tenant.last_backend == Some(self.serial) && self.last_client_id() == Some(tenant.identity.id) {
             return Some(Reset::Done);
@@ -201,13 +200,13 @@ impl SharedBackend {
     }
 
     /// Any setting can get into a plan, through a literal or an `IMMUTABLE` routine. So only clients with equal settings share plans.
-    fn has_tainted_plans(&self, tenant: &Tenant, pool: &Pool) -> bool {
+    fn has_tainted_plans(&self, tenant: &Tenant, pool_sets_locally: &AtomicBool) -> bool {
         let is_tainted = |(client, setup): &(Arc<Identity>, Arc<Setup>)| {
             let is_alike = || {
                 client.application == tenant.identity.application && setup.settings == self.setup_of(tenant).settings
             };
             client.id != tenant.identity.id
-                && (self.has_changed_settings || pool.has_local_settings.load(Ordering::Relaxed) || !is_alike())
+                && (self.has_changed_settings || pool_sets_locally.load(Ordering::Relaxed) || !is_alike())
         };
         self.last.as_ref().map_or(!self.is_new, is_tainted)
     }

@@ -86,7 +86,9 @@ impl Pool {
         let mut queues = self.queues();
         work(queues.entry(member).or_insert_with(|| {
             self.stirred.notify_one();
-            Queue::new(self.size.load(Ordering::Relaxed))
+            let mut queue = Queue::new(self.size.load(Ordering::Relaxed));
+            queue.rotates = std::env::var_os("PGSTEAD_TEST_ROTATE_BACKENDS").is_some();
+            queue
         }))
     }
 }

@@ -7,6 +7,7 @@ mod exports;
 mod flow;
 mod halt;
 mod ledger;
+pub mod notifiers;
 mod pump;
 mod recording;
 mod tap;

@@ -2,10 +2,27 @@
 
 use super::effects::{Effects, Scope};
 use super::scanner::scan_routine;
-use super::sources::{ROUTINE_SOURCES, Version};
 use super::words::{SeenWords, WordHash};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
+
+/// The number of catalogs that are read first, and have the routines and the views. Nearly all names of settings are there.
+pub const ROUTINE_SOURCES: usize = 2;
+
+/// The count of some rows and the sum of their `xmin`. Each change to them changes it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Version {
+    pub rows: u64,
+    pub sum: u64,
+}
+
+impl Version {
+    /// The sum of no rows is an empty text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (rows, sum) = text.split_once(' ')?;
+        Some(Self { rows: rows.parse().ok()?, sum: if sum.is_empty() { 0 } else { sum.parse().ok()? } })
+    }
+}
 
 /// Each name adds about a microsecond and 50 bytes to every probe.
 const NAMES_MAX: usize = 512;

@@ -1,9 +1,9 @@
 //! Keeps the mirror of each database, and takes its steps on the backends of the sessions that need it. So nothing runs at rest.
 
 use super::ask::{Asker, ProbeError};
-use super::catalog::Catalog;
+use super::catalog::{Catalog, ROUTINE_SOURCES, Version};
 use super::mirror::{Mirror, Step, Trust};
-use super::sources::{ROUTINE_SOURCES, SOURCES, Version, read_routine_versions, routine_versions_sql};
+use super::sources::{SOURCES, read_routine_versions, routine_versions_sql};
 use crate::backend::Backend;
 use pgstead_types::{ClusterId, MemberId, Tick};
 use std::collections::{BTreeMap, HashMap};

@@ -4,8 +4,8 @@
 //! database can take the next step, so no session has to wait for a whole pass.
 
 use super::ask::Row;
-use super::catalog::{Catalog, CatalogPart};
-use super::sources::{LAST_SYSTEM_OID, PageSeen, ROUTINE_SOURCES, SOURCES, Span, Version, add_rows};
+use super::catalog::{Catalog, CatalogPart, ROUTINE_SOURCES, Version};
+use super::sources::{LAST_SYSTEM_OID, PageSeen, SOURCES, Span, add_rows};
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,12 +1,10 @@
 //! The system catalogs that hold a database's code, the queries for one page of each, and the meaning of their rows.
 
 use super::ask::{Row, one_line};
-use super::catalog::{CatalogPart, Language, Object};
+use super::catalog::{CatalogPart, Language, Object, ROUTINE_SOURCES, Version};
 
 /// The system's own objects end here.
 pub const LAST_SYSTEM_OID: u32 = 16383;
-/// The first sources, which have the routines and the views. Nearly all names of settings are there.
-pub const ROUTINE_SOURCES: usize = 2;
 
 pub struct Source {
     catalog: &'static str,
@@ -104,21 +102,6 @@ pub const SOURCES: [Source; 11] = [
         ..PLAIN
     },
 ];
-
-/// The count of some rows and the sum of their `xmin`. Each change to them changes it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Version {
-    pub rows: u64,
-    pub sum: u64,
-}
-
-impl Version {
-    /// The sum of no rows is an empty text.
-    fn parse(text: &str) -> Option<Self> {
-        let (rows, sum) = text.split_once(' ')?;
-        Some(Self { rows: rows.parse().ok()?, sum: if sum.is_empty() { 0 } else { sum.parse().ok()? } })
-    }
-}
 
 /// The answer to [`Source::page_version_sql`].
 #[derive(Clone, Copy)]

@@ -37,6 +37,11 @@ async fn malformed_first_packets_are_refused_with_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_terminates_before_its_login_gets_no_error() {
+    assert_eq!(answer(&World::new().await, b"X\0\0\0\x04").await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn gss_encryption_is_declined_once() {
     let world = World::new().await;
     let gss = packet(80_877_104, &[]);

@@ -30,6 +30,20 @@ fn a_client_gets_its_own_last_backend() {
 }
 
 #[test]
+fn a_rotating_pool_never_gives_a_client_its_last_backend() {
+    let mut queue = Queue::new(5);
+    queue.rotates = true;
+    for backend in [1, 2] {
+        assert_eq!(ask(&mut queue, 1, 0, 0), Some(Grant::Slot(None)));
+        give_back(&mut queue, backend, 1, 0);
+    }
+    for backend in [1, 2, 1] {
+        assert_eq!(ask(&mut queue, 1, 0, 0), Some(Grant::Backend(backend)));
+        give_back(&mut queue, backend, 1, 0);
+    }
+}
+
+#[test]
 fn a_pool_that_shrinks_closes_its_surplus_once() {
     let mut queue = full(2);
     (1..=2).for_each(|number| assert_eq!(give_back(&mut queue, number, 1, 0), None));

@@ -30,7 +30,8 @@ fn an_earlier_statement_of_a_cancelled_batch_waits_for_the_next_message() {
     let _asked = bench.signals.ask_cancel();
     assert_eq!(bench.answer("C", Until::Signal), (String::new(), None));
     assert_eq!(bench.answer("TC", Until::Signal), ("CT".into(), None));
-    assert_eq!(bench.answer("EZ", Until::Signal), ("EZ".into(), None), "an error replaces the success before it");
+    bench.member.send(&encode_message(b'E', &[b"VERROR\0\0"]));
+    assert_eq!(bench.answer("Z", Until::Signal), ("EZ".into(), None), "an error replaces the success before it");
 }
 
 #[test]

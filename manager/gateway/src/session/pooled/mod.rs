@@ -149,7 +149,7 @@ impl Driver {
         if session.choices.forward && self.told.is_standby() != shared.backend.parameters.is_standby() {
             self.told.set(b"in_hot_standby", if self.told.is_standby() { b"off" } else { b"on" });
         }
-        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told, &self.pool) {
+        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told, &self.pool.has_local_settings) {
             return Ok(reset);
         }
         let leads = shared.backend.target.leads;

@@ -1,7 +1,7 @@
 //! Gives a notification the process id that its sender got at the login, if the sender has its own backend through this gateway.
 
+use super::tap::{Answer, Reply, Tap};
 use crate::protocol::wire::encode_message;
-use crate::relay::{Answer, Reply, Tap};
 use pgstead_types::MemberId;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

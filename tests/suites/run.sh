@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Runs the test suites of three drivers and of Postgres, directly and through the gateway, and compares the results. It needs root.
+#
+# Usage: tests/suites/run.sh [options for cargo]      SUITE and MODE name some of those in compare.py
+#
+# The suites come from Debian's source packages, and stay in target/suites. The drivers have the versions that Debian 13 has.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+fail() {
+    echo "suites: $*" >&2
+    exit 1
+}
+[ "$(id -u)" -eq 0 ] || fail "the suites run in a network namespace; run this as root"
+for program in python3 node npm apt-get ip; do
+    command -v "$program" >/dev/null || fail "$program is not installed; Debian has it in python3, nodejs, npm or iproute2"
+done
+
+here=$PWD/target/suites
+unpack() { # RELEASE PACKAGE
+    local apt=(apt-get -qq -o "Dir::Etc::sourcelist=$here/apt/$1.list" -o Dir::Etc::sourceparts=- -o "Dir::State::lists=$here/apt/$1"
+        -o "Dir::Cache=$here/apt" -o APT::Sandbox::User=root)
+    mkdir -p "$here/apt/$1/partial" "$here/$2"
+    echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $1 main" >"$here/apt/$1.list"
+    (cd "$here/apt" && "${apt[@]}" update && "${apt[@]}" source --download-only "$2" >/dev/null)
+    tar -xf "$here/apt/$2"_*.orig.tar.?z* -C "$here/$2" --strip-components=1 --no-same-owner
+}
+
+wanted=$(cat tests/suites/{requirements.txt,package.json,run.sh} | sha256sum)
+if [ "$(cat "$here/installed" 2>/dev/null)" != "$wanted" ]; then
+    echo "suites: fetching them into target/suites"
+    rm -rf "$here"
+    for package in asyncpg psycopg3 node-postgres; do unpack trixie "$package"; done
+    unpack bookworm postgresql-15
+    # The tests must import the built driver, and not its sources.
+    rm -rf "$here/apt" "$here/asyncpg/asyncpg" "$here/psycopg3/psycopg"*
+    python3 -m venv "$here/python"
+    "$here/python/bin/pip" install --quiet --disable-pip-version-check --requirement tests/suites/requirements.txt
+    cp tests/suites/package.json "$here/"
+    npm install --prefix "$here" --silent --no-audit --no-fund --no-package-lock
+    echo "$wanted" >"$here/installed"
+fi
+
+scripts/setup.sh build postgres
+[ -n "${PGSTEAD_BIN-}" ] || cargo build "$@" --workspace --bin pgstead --bin with-cluster --example features-of-tests
+
+# Some tests name hosts that do not exist. In the namespace, only loopback is reachable.
+export PGSTEAD_TEST_ROTATE_BACKENDS=1 PGSTEAD_TEST_MAJOR=15
+exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh \
+    target/debug/with-cluster "$here/python/bin/python" -B -u "$PWD/tests/suites/compare.py" "$here"
