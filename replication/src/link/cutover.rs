@@ -57,7 +57,7 @@ impl Sides {
             analyze(&reader).await?;
             unpublished::copy(&writer, &reader, Choice::of(&self.link)).await?;
             large_objects::copy(&writer, &reader, &roles::names_for(&self.link)).await?;
-            materialized_views::refresh(&writer, &reader).await?;
+            materialized_views::refresh(&writer, &reader, self.link.purpose).await?;
             await_marker(&writer, &reader, CATCH_UP_TIME_MAX).await?;
         }
         Ok(())

@@ -24,10 +24,17 @@ async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow:
     let owner_is_superuser = format!("{}; ALTER ROLE app SUPERUSER", awkward::OF_EXTENSIONS);
     bed.superuser("app", "app").await?.batch_execute(&owner_is_superuser).await?;
     let app = session(&target).await?;
+    app.batch_execute(
+        "CREATE TABLE raw (id int PRIMARY KEY); INSERT INTO raw SELECT generate_series(1, 1000);
+         CREATE MATERIALIZED VIEW year_end AS SELECT count(*) FROM raw; CREATE MATERIALIZED VIEW today AS SELECT count(*) FROM raw;
+         DELETE FROM raw WHERE id <= 900",
+    )
+    .await?;
     upgraded(&bed, &format!("{TO_17} --online --no-wait")).await?;
     reaches(&bed, UpgradeStage::Sealed).await?;
     app.batch_execute(
-        "INSERT INTO depot.vehicles (plate) VALUES ('during'); UPDATE depot.fees SET cents = 7 WHERE id = 2;
+        "REFRESH MATERIALIZED VIEW today;
+         INSERT INTO depot.vehicles (plate) VALUES ('during'); UPDATE depot.fees SET cents = 7 WHERE id = 2;
          INSERT INTO queue VALUES (2); INSERT INTO keyless_queue VALUES (2)",
     )
     .await?;
@@ -39,6 +46,7 @@ async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow:
     runs_major(&bed, "app", 17).await?;
     before.ensure_same(&contents(&bed, "app").await?)?;
     answers(&bed, "app", "SELECT count(*) FROM queue, keyless_queue", "4").await?;
+    answers(&bed, "app", "SELECT concat(y.count, ' ', t.count) FROM year_end y, today t", "1000 100").await?;
     answers(&bed, "app", LEFT_BY_LINK, "0").await?;
     is_stopped(&bed, "app-15").await?;
 
