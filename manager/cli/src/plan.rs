@@ -63,13 +63,13 @@ impl Plan {
 
     /// Whether the clusters whose specs match the file also run with them.
     pub fn is_in_effect(&self) -> bool {
-        !self.differs_in_postgres()
-            && self.clusters_to(PlanAction::None).all(|one| one.waiting.is_empty() && one.operation.is_none())
+        !self.differs_in_postgres() && self.clusters_to(PlanAction::None).all(|one| one.operation.is_none())
     }
 
-    /// Whether Postgres refuses an object of the file, or SQL has changed one. Work that is only pending is no difference.
+    /// Whether Postgres refuses an object of the file, has one in another form, or needs a restart. A running operation is no difference.
     pub fn differs_in_postgres(&self) -> bool {
-        self.clusters_to(PlanAction::None).any(|one| !one.refused.is_empty() || !one.drifted.is_empty())
+        let differs = |one: &PlanView| !one.refused.is_empty() || !one.drifted.is_empty() || !one.waiting.is_empty();
+        self.clusters_to(PlanAction::None).any(differs)
     }
 
     /// Whether the file has values of secret settings that the token may not compare.

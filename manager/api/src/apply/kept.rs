@@ -47,5 +47,22 @@ pub(crate) fn drifted(spec: &ClusterSpec, roles: &[RoleSeen]) -> Vec<String> {
     let say = |seen: &RoleSeen| {
         format!("role {} has other options in Postgres; the leader restores them within a minute", seen.name)
     };
-    roles.iter().filter(differs).map(say).collect()
+    let missing = spec.roles.keys().filter(|name| roles.iter().all(|seen| seen.name != **name));
+    let mut all = Vec::from_iter(missing.map(|name| format!("role {name} does not exist in Postgres")));
+    all.extend(roles.iter().filter(differs).map(say).chain(roles.iter().filter_map(|seen| ungranted(spec, seen))));
+    all
+}
+
+/// Names the rights of a role of the spec that the spec does not give. The owner gets its rights from pgstead.
+fn ungranted(spec: &ClusterSpec, seen: &RoleSeen) -> Option<String> {
+    let wanted = spec.roles.get(&seen.name).filter(|_| seen.name != spec.owner)?;
+    let groups = seen.member_of.difference(&wanted.member_of).filter(|group| !group.starts_with("pgstead_"));
+    let mut rights = Vec::from_iter(groups.map(|group| format!("the membership in {group}")));
+    rights.extend((seen.createdb && wanted.createdb.is_none()).then(|| "CREATEDB".to_string()));
+    (!rights.is_empty()).then(|| {
+        let (role, rights) = (&seen.name, rights.join(", "));
+        format!(
+            "role {role} has rights that the file does not give: {rights}. Add them to the file, or revoke them by SQL"
+        )
+    })
 }

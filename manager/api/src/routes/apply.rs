@@ -25,7 +25,7 @@ use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, FindingCode, OperationId};
+use pgstead_types::{ClusterId, FindingCode, OperationId, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ pub struct PlanView {
     /// The parts of the present spec that Postgres refuses.
     #[serde(default)]
     pub refused: Vec<String>,
-    /// The roles of the present spec that have other options in Postgres, until the leader's next check.
+    /// The roles of the present spec that have other options or more rights in Postgres.
     #[serde(default)]
     pub drifted: Vec<String>,
     /// The parts of the present spec that wait for a restart.
@@ -239,16 +239,21 @@ async fn plan_cluster(
         let findings = observed.findings.iter().filter(|finding| finding.cluster == cluster);
         for finding in findings.chain(of_members.flat_map(|(_, seen)| &seen.report.findings)) {
             match finding.code {
-                FindingCode::ObjectsRefused => plan.refused.push(finding.message.clone()),
+                FindingCode::ObjectsRefused | FindingCode::SettingsRefused => {
+                    plan.refused.push(finding.message.clone())
+                }
+                // A newer minor version on a member's host is no part of the spec.
+                FindingCode::RestartNeeded if finding.member.is_some() && finding.severity == Severity::Info => {}
                 FindingCode::RestartNeeded => plan.waiting.push(finding.message.clone()),
                 _ => {}
             }
         }
         // The question would wake a sleeping cluster.
-        if let Some(held) = held.filter(|held| held.is_confirmed() && !spec.roles.is_empty())
-            && let Ok(ObjectsAnswer::Roles(roles)) = app.objects(held.id, ObjectsAsked::ListRoles).await
-        {
-            plan.drifted = drifted(spec, &roles);
+        if let Some(held) = held.filter(|held| held.is_confirmed() && !spec.roles.is_empty() && operation.is_none()) {
+            plan.drifted = match app.objects(held.id, ObjectsAsked::ListRoles).await {
+                Ok(ObjectsAnswer::Roles(roles)) => drifted(spec, &roles),
+                _ => vec!["its roles are not compared, because the leader did not answer".to_string()],
+            };
         }
         return Ok(Json(plan));
     }

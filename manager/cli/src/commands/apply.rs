@@ -143,12 +143,31 @@ async fn carry_out(
     }
     for index in &plan.order {
         let (spec, planned) = (&file.clusters[*index], &plan.clusters[*index]);
-        put(spec, planned, args, client, screen).await.map_err(|failure| about("cluster", &spec.name, failure))?;
+        let failed = |failure| about("cluster", &spec.name, failure);
+        put(spec, planned, args, client, screen).await.map_err(failed)?;
+        if args.restart.map(RestartAsked::when) == Some(RestartWhen::Now) && !needs_restart(planned) {
+            restart_if_waiting(spec, args, client, screen).await.map_err(failed)?;
+        }
     }
     for pruned in &plan.pruned {
         prune(pruned, args, client, screen).await.map_err(|failure| about("cluster", &pruned.name, failure))?;
     }
     Ok(())
+}
+
+/// Puts the settings of an earlier `apply` into effect.
+async fn restart_if_waiting(
+    spec: &ClusterSpec,
+    args: &ApplyArgs,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let plan = client.plan_cluster(spec, args.consent.into()).await?;
+    if plan.waiting.is_empty() || plan.operation.is_some() {
+        return Ok(());
+    }
+    let accepted = client.restart_cluster(&spec.name, None).await?;
+    finish(accepted.operation, &format!("cluster {} is restarted", spec.name), args, client, screen).await
 }
 
 async fn set_project(plan: &ProjectPlan, client: &Client) -> Result<(), Failure> {

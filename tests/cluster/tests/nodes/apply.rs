@@ -129,6 +129,28 @@ async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked()
         if said.code == Some(7) && said.stdout.contains("role probe has other") { Ok(()) } else { Err(said.stdout) }
     };
     bed.wait_for("the check sees the revoked membership", SOON, is_seen).await?;
+    let check_says = async |more: &str, code: i32, text: &str| {
+        let is_said = async || {
+            let said = apply(more, "--check").await.map_err(|error| error.to_string())?;
+            if said.code == Some(code) && said.stdout.contains(text) { Ok(()) } else { Err(said.stdout) }
+        };
+        bed.wait_for(text, SOON, is_said).await
+    };
+    let postgres = bed.superuser("app", "app").await?;
+    postgres.batch_execute("GRANT pg_monitor TO probe").await?;
+    apply("roles.probe = {}", "--yes").await?.output()?;
+    check_says("roles.probe = {}", 7, "does not give: the membership in pg_monitor").await?;
+    postgres.batch_execute("REVOKE pg_monitor FROM probe").await?;
+    check_says("roles.probe = {}", 0, "matches the file").await?;
+
+    let connections = "settings.max_connections = 120";
+    apply(connections, "--yes").await?.output()?;
+    check_says(connections, 7, "take effect after a restart").await?;
+    apply(connections, "--restart=now").await?.output()?;
+    let row = session(&bed.read_write("app").await?).await?.query_one("SHOW max_connections", &[]).await?;
+    ensure!(row.get::<_, &str>(0) == "120");
+    check_says(connections, 0, "matches the file").await?;
+
     let broken = apply("settings = { 'app.jwt_secret' = 'MARK }", "--check").await?;
     ensure!(broken.stderr.contains("line 3") && !broken.stderr.contains("MARK"), "{broken:?}");
     let typo = "databases.stock.owner = 'typo'";
