@@ -9,6 +9,7 @@ mod args;
 mod commands;
 mod connection;
 mod deployment_file;
+mod differences;
 mod exit;
 mod follower_files;
 mod output;

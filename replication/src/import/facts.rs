@@ -18,7 +18,7 @@ const BASICS: &str = "'version', split_part(current_setting('server_version'), '
     'major', current_setting('server_version_num')::int / 10000, 'is_superuser', current_setting('is_superuser')::bool";
 
 /// `pg_settings` lacks applications' own variables, and hides a value that this session overrides. `pg_file_settings` has both.
-const SETTINGS: &str = "SELECT coalesce(json_object_agg(name, value), '{}') FROM (SELECT DISTINCT ON (1) * FROM (\
+pub const SETTINGS: &str = "SELECT coalesce(json_object_agg(name, value), '{}') FROM (SELECT DISTINCT ON (1) * FROM (\
     SELECT lower(name) AS name, current_setting(name) AS value, 1 FROM pg_settings \
       WHERE source IN ('configuration file', 'command line') \
     UNION ALL SELECT lower(name), setting, 2 FROM pg_file_settings WHERE applied) AS found ORDER BY 1, 3) AS settings";

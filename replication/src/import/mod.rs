@@ -6,7 +6,7 @@ mod node_trial;
 mod sample_order;
 mod source_objects;
 
-pub use facts::read_facts;
+pub use facts::{SETTINGS, read_facts};
 pub use host_states::{has_standby_signal, observe_hosts};
 pub use node_trial::NodeTrial;
 pub use source_objects::{drop_roles, drop_slot, ensure_roles};

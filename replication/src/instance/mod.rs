@@ -33,6 +33,7 @@ pub use clients::login_check::LoginResult;
 pub use clients::objects::{ObjectsWanted, PasswordsSeen};
 pub use clients::untrusted_sessions::{EarlierLogins, TrustedIssuers};
 pub use config::alter_system::Server;
+pub use config::postgresql_conf::SAFE_SETTINGS;
 pub use config::reserved_connections::ClientConnections;
 pub use config::settings_check::{SettingsChecked, SettingsRefused, SettingsTrial, extract_error_text};
 pub(crate) use connection::local_sql::Sql as LocalSql;

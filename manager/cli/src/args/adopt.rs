@@ -21,7 +21,10 @@ pub struct AdoptArgs {
     /// Let this superuser log in to the cluster; may be repeated. It can run programs on the members' hosts
     #[arg(long, value_name = "ROLE")]
     pub allow_superuser: Vec<String>,
-    /// Print the spec, what has no counterpart, and every obstacle; change nothing
+    /// Accept the differences with these names, as --dry-run lists them; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub accept: Vec<String>,
+    /// Print the spec, what has no counterpart, and every difference and obstacle; change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// Stop the whole cluster, and give this host's data directory back. Run it on every host

@@ -6,11 +6,14 @@
 use super::hba_file::{Hba, Line, Word};
 use super::notes::Notes;
 use pgstead_types::spec::clients::{Allow, ClientRules, Network, TlsNeed, is_own_role};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const KINDS: &str = "local host hostssl hostnossl hostgssenc hostnogssenc";
 const METHODS: &str = "trust reject scram-sha-256 md5 password gss sspi ident peer ldap radius cert pam bsd oauth";
+
+/// The login roles in each group.
+pub type Groups = BTreeMap<String, BTreeSet<String>>;
 
 struct Record<'a> {
     place: &'a str,
@@ -26,8 +29,10 @@ struct Record<'a> {
 struct Names {
     has_all: bool,
     plain: BTreeSet<String>,
-    /// Groups, patterns, and keywords such as `sameuser`.
+    /// Unknown groups, patterns, and keywords such as `sameuser`.
     open: Vec<String>,
+    /// `plain` has the present members of a group.
+    has_group: bool,
     /// The keyword `replication`, or a role that no rule of pgstead admits.
     has_reserved: bool,
 }
@@ -40,11 +45,11 @@ enum Origin {
     Open,
 }
 
-pub(super) fn rules_of(hba: &Hba, notes: &mut Notes) -> Result<ClientRules, String> {
+pub(super) fn rules_of(hba: &Hba, groups: &Groups, notes: &mut Notes) -> Result<ClientRules, String> {
     let mut rules = ClientRules { allow: Some(Vec::new()), ..ClientRules::default() };
     let mut rejects = Vec::new();
     for line in &hba.lines {
-        let record = Record::read(line).map_err(|why| format!("{}: {why}", line.place))?;
+        let record = Record::read(line, groups).map_err(|why| format!("{}: {why}", line.place))?;
         if record.method == "reject" {
             rejects.push(record);
             continue;
@@ -82,12 +87,12 @@ fn add(rules: &mut Vec<Allow>, rule: Allow) {
 
 impl<'a> Record<'a> {
     /// The errors do not repeat a word, because a missing field moves the options into its place.
-    fn read(line: &'a Line) -> Result<Self, String> {
+    fn read(line: &'a Line, groups: &Groups) -> Result<Self, String> {
         let mut fields = line.fields.iter();
         let mut field = |what: &str| fields.next().ok_or_else(|| format!("it ends before its {what}"));
         let kind = one_of(field("type")?, KINDS).ok_or_else(|| format!("expected one of the types {KINDS}"))?;
-        let databases = Names::read(field("database")?, true);
-        let roles = Names::read(field("role")?, false);
+        let databases = Names::read(field("database")?, true, &Groups::new());
+        let roles = Names::read(field("role")?, false, groups);
         let from = match kind {
             "local" => Origin::Open,
             _ => match field("address")?.as_slice() {
@@ -119,6 +124,9 @@ impl<'a> Record<'a> {
         }
         if self.roles.has_reserved {
             note("the role postgres cannot log in over the network; run `pgstead psql --superuser` on the host");
+        }
+        if self.roles.has_group {
+            note("[clients] has no groups, so the rule lists the present members; add later ones to it yourself");
         }
         let open = [self.databases.open.as_slice(), self.roles.open.as_slice()].concat();
         if !open.is_empty() {
@@ -181,15 +189,19 @@ impl<'a> Record<'a> {
 }
 
 impl Names {
-    fn read(words: &[Word], of_databases: bool) -> Self {
+    fn read(words: &[Word], of_databases: bool, groups: &Groups) -> Self {
         let mut names = Self::default();
         for word in words {
             let (is_reserved, is_open) = match of_databases {
                 true => (word.is("replication"), ["sameuser", "samerole", "samegroup"].iter().any(|it| word.is(it))),
                 false => (is_own_role(&word.text), !word.is_quoted && word.text.starts_with('+')),
             };
+            let members = word.text.strip_prefix('+').filter(|_| is_open).and_then(|group| groups.get(group));
             if word.is("all") {
                 names.has_all = true;
+            } else if let Some(members) = members {
+                names.plain.extend(members.iter().filter(|role| !is_own_role(role)).cloned());
+                names.has_group = true;
             } else if is_reserved {
                 names.has_reserved = true;
             } else if is_open || word.text.starts_with('/') {

@@ -13,6 +13,7 @@ mod tags;
 mod tests;
 mod yaml;
 
+pub use clients::Groups;
 pub use hba_file::{Hba, read_hba};
 pub use yaml::read_patroni;
 
@@ -41,8 +42,10 @@ pub struct Inputs {
     pub dynamic: Option<Value>,
     /// Without it, `postgresql.pg_hba` of Patroni's configuration stands in.
     pub pg_hba: Option<Hba>,
-    /// The server's settings that differ from their defaults. Patroni's parameters override them.
+    /// The running server's settings that differ from their defaults. They override Patroni's parameters, as `ALTER SYSTEM` does.
     pub settings: Settings,
+    /// The login roles in each group, for `+group` in `pg_hba.conf`.
+    pub groups: Groups,
 }
 
 pub struct Translation {
@@ -90,7 +93,7 @@ pub fn translate(cluster: &str, inputs: &Inputs) -> Result<Translation, String> 
         None => listed_hba(first, dynamic)?,
     };
     match inputs.pg_hba.as_ref().or(listed.as_ref()) {
-        Some(hba) => spec.clients = clients::rules_of(hba, &mut notes)?,
+        Some(hba) => spec.clients = clients::rules_of(hba, &inputs.groups, &mut notes)?,
         None => notes.add("pg_hba.conf", "it was not read, so the spec admits every address, with TLS and a password"),
     }
     let others = inputs.hosts.iter().filter(|host| host.config["postgresql"].is_object());
@@ -102,9 +105,7 @@ pub fn translate(cluster: &str, inputs: &Inputs) -> Result<Translation, String> 
 
 /// The settings that all hosts share, and those of each host that differ.
 fn settings_of(inputs: &Inputs, dynamic: &Value, notes: &mut Notes) -> (Settings, Vec<Settings>) {
-    let mut shared = Settings::new();
-    shared.extend(inputs.settings.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())));
-    shared.extend(parameters_of(dynamic, false, notes));
+    let mut shared = parameters_of(dynamic, false, notes);
     let mut own = Vec::from_iter(inputs.hosts.iter().map(|host| parameters_of(&host.config, true, notes)));
     let known = inputs.hosts.iter().zip(&own).filter(|(host, _)| host.config["postgresql"].is_object());
     let known = Vec::from_iter(known.map(|(_, settings)| settings));
@@ -115,6 +116,13 @@ fn settings_of(inputs: &Inputs, dynamic: &Value, notes: &mut Notes) -> (Settings
     }
     for settings in &mut own {
         settings.retain(|name, value| shared.get(name) != Some(&*value));
+    }
+    for (name, value) in &inputs.settings {
+        let name = name.to_ascii_lowercase();
+        if shared.insert(name.clone(), value.clone()).is_some_and(|wished| !wished.eq_ignore_ascii_case(value)) {
+            let text = "Patroni's configuration has another value or spelling; the spec takes the running server's";
+            notes.add(&format!("setting {}", notes::shown(&name)), text);
+        }
     }
     (shared, own)
 }

@@ -340,3 +340,20 @@ fn damaged_files_never_panic_and_give_only_valid_specs() {
     }
     assert!(translated > 100, "only {translated} files were translated");
 }
+
+#[test]
+fn the_running_servers_value_wins_over_patronis() {
+    let dynamic = json!({ "postgresql": { "parameters": { "archive_mode": "on", "archive_command": "cd ." } } });
+    let settings = [("archive_command".to_string(), "push %p".to_string())].into();
+    let made = translate("app", &Inputs { dynamic: Some(dynamic), settings, ..Inputs::default() }).unwrap();
+    assert_eq!(made.spec.archive_command(), Some("push %p"));
+    assert!(names(&made.without_counterpart, "setting archive_command", "takes the running server's"));
+}
+
+#[test]
+fn a_group_is_replaced_by_its_members() {
+    let pg_hba = Hba::parse("hba", "hostssl all +readers all md5").ok();
+    let groups = [("readers".to_string(), ["ann".to_string(), "postgres".to_string()].into())].into();
+    let spec = translate("app", &Inputs { pg_hba, groups, ..Inputs::default() }).unwrap().spec;
+    assert_eq!(spec.clients.allow.unwrap()[0].roles, Some(["ann".to_string()].into()));
+}

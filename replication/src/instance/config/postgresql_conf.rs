@@ -17,6 +17,14 @@ const MAX_WAL_SENDERS: u64 = 64;
 /// The default for `max_replication_slots`. Unlike `max_wal_senders`, it applies to every member from its next start.
 const MAX_SLOTS: u64 = 64;
 
+/// Every member has these. The last three make an acknowledged commit durable.
+pub const SAFE_SETTINGS: [(&str, &str); 4] = [
+    ("password_encryption", "scram-sha-256"),
+    ("fsync", "on"),
+    ("full_page_writes", "on"),
+    ("synchronous_commit", "on"),
+];
+
 /// The `max_replication_slots` that a Postgres started with this configuration has.
 pub fn slots_max(config: &InstanceConfig) -> usize {
     let asked = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("max_replication_slots"));
@@ -46,12 +54,9 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("ssl_ca_file", &config.run_file(config.tls.client_roots_file()).to_string_lossy());
     set("ssl_cert_file", &config.run_file("tls/server.crt").to_string_lossy());
     set("ssl_key_file", &config.run_file("tls/server.key").to_string_lossy());
-    set("password_encryption", "scram-sha-256");
-
-    // These settings make an acknowledged commit durable.
-    set("fsync", "on");
-    set("full_page_writes", "on");
-    set("synchronous_commit", "on");
+    for (name, value) in SAFE_SETTINGS {
+        set(name, value);
+    }
     set("synchronous_standby_names", &sync_standby_names::render(&dynamic.sync_names));
     // A backend crash must stop the postmaster. After an automatic restart, clients could read commits that no standby has acknowledged.
     set("restart_after_crash", "off");

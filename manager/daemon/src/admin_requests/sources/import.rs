@@ -144,6 +144,10 @@ impl NodeBackend {
             .checked_cluster_on(adopting, plan.spec.clone(), |record, spec| record.check_project(None, spec))
             .await
         {
+            // An adopted server stays on its host, so pgstead derives no other settings from that host's memory.
+            Ok(new) if adopting.is_some() => {
+                NewCluster { spec: ClusterSpec { memory_default: plan.spec.memory_default, ..new.spec }, ..new }
+            }
             Ok(new) => new,
             Err(why @ (Rejected::Invalid { .. } | Rejected::BadSpec(_))) => {
                 plan.refuse(why.to_string(), "override the source's setting with --set");

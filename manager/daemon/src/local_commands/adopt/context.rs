@@ -113,6 +113,10 @@ impl Adoption<'_> {
         pgstead_nofollow::exists(self.layout.announced_directory(self.name))
     }
 
+    pub fn accepts(&self, name: &str) -> bool {
+        self.args.accept.iter().any(|accepted| accepted == name)
+    }
+
     pub fn postgres_uid(&self) -> u32 {
         self.node.run_as.as_deref().and_then(user_named).map_or_else(|| RunAs::myself().uid, |user| user.uid)
     }

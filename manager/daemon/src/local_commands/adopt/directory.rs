@@ -23,6 +23,8 @@ pub struct Control {
     /// It was shut down cleanly, as a primary or as a standby.
     pub is_shut_down: bool,
     pub was_primary: bool,
+    /// A primary writes its shutdown checkpoint now.
+    pub is_in_last_checkpoint: bool,
     /// The start of the last checkpoint.
     pub checkpoint: Position,
     /// No page is newer than this.
@@ -42,6 +44,7 @@ impl Control {
             system_identifier: long(0),
             is_shut_down: matches!(short(16), 1 | 2),
             was_primary: short(16) == 1,
+            is_in_last_checkpoint: short(16) == 3,
             checkpoint,
             replayed: recovered.max(Position { lsn: Lsn(checkpoint.lsn.0.saturating_add(1)), ..checkpoint }),
         })

@@ -72,7 +72,16 @@ impl Adoption<'_> {
         }
         let state = self.own_member(view).and_then(state_of);
         if view.standby.is_none() && !matches!(state, Some(MemberState::Streaming | MemberState::Primary)) {
-            return Err(refused(format!("this host has no healthy member of {name}; begin on a host that has one")));
+            return Err(refused(format!(
+                "this host has no healthy member of {name}; wait until it has one, or begin on a host that has one"
+            )));
+        }
+        // With a synchronous mode or `failsafe_mode`, Patroni promotes no other host by itself.
+        if view.standby.is_none() && self.patroni.is_some() && !note.moves_writes && !self.accepts("other-host") {
+            return Err(refused(
+                "Patroni may not promote this host, and then no server would take writes; begin on the former primary's host. \
+                 If that host is lost, give --accept other-host, and promote this one with `patronictl failover`",
+            ));
         }
         let text = format!("{name} stops on all hosts, and its gateways serve no client any more.");
         if self.args.yes { Ok(()) } else { type_the_name(name, &text, "giving back", screen) }
@@ -120,9 +129,9 @@ impl Adoption<'_> {
         }
         let advice = match self.patroni {
             Some(_) if self.args.start_source.is_some() => {
-                "Patroni has yet to promote. With a synchronous mode, it promotes only its last leader"
+                "Patroni has yet to promote. With a synchronous mode or failsafe_mode, it promotes only its last leader"
             }
-            Some(_) => "start Patroni here. With a synchronous mode, it promotes only its last leader",
+            Some(_) => "start Patroni here. With a synchronous mode or failsafe_mode, it promotes only its last leader",
             None => "start the server here, and run `SELECT pg_promote()` on one server",
         };
         let restore = async || -> Result<(), Failure> {

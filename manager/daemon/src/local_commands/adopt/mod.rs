@@ -122,13 +122,16 @@ async fn adopt(adoption: &Adoption<'_>, screen: &mut Screen<'_>) -> Result<(), F
 }
 
 fn show_plan(survey: &Survey, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let Survey { translation, plan, .. } = survey;
+    let Survey { translation, plan, differences, archive_command, .. } = survey;
     let (spec, lacking) = (&translation.spec_toml, &translation.without_counterpart);
     let role = if survey.is_primary { "primary" } else { "standby" };
-    let shown = json!({ "role": role, "spec_toml": spec, "without_counterpart": lacking, "plan": plan });
+    let shown = json!({ "role": role, "spec_toml": spec, "without_counterpart": lacking, "plan": plan, "differences": differences });
     screen.show(&shown, |_, width| {
         let lacking: String = lacking.iter().map(|text| format!("no counterpart: {text}\n")).collect();
-        format!("{}\n\n{lacking}this host has a {role}\n{}", spec.trim_end(), import_plan(plan, width))
+        // Whoever runs this command can read the server's configuration anyway.
+        let archives = archive_command.iter().map(|command| format!("its archive_command is {command:?}\n"));
+        let archives: String = archives.collect();
+        format!("{}\n\n{lacking}this host has a {role}\n{archives}{}", spec.trim_end(), import_plan(plan, width))
     })?;
     if plan.obstacles.is_empty() { Ok(()) } else { Err(refused("the adoption has obstacles; nothing was changed")) }
 }

@@ -1,6 +1,8 @@
 //! Asks the old cluster's servers by SQL: which one has this host's directory, and which standbys its primary can spare.
 
+use pgstead_cli::adoption::Running;
 use pgstead_cli::{Exit, Failure};
+use pgstead_replication::import::SETTINGS;
 use pgstead_replication::remote::{Remote, RemoteError, quote_identifier, quote_literal};
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::{Lsn, Position, Timeline};
@@ -21,6 +23,27 @@ pub async fn primary(address: &ServerAddress) -> Result<Remote, Failure> {
 
 pub async fn value(server: &Remote, query: &str) -> Result<String, Failure> {
     Ok(server.value(DOING, query).await.map_err(unusable)?.unwrap_or_default())
+}
+
+pub async fn describe(server: &Remote) -> Result<Running, Failure> {
+    let answer = value(server, &include_str!("running.sql").replace(":settings", SETTINGS)).await?;
+    // The error's text could have a setting's value.
+    serde_json::from_str(&answer).map_err(|why| {
+        Failure::failed(format!("{} describes itself in an unknown form, at byte {}", server.host(), why.column()))
+    })
+}
+
+/// The number of WAL segments that wait for `archive_command`.
+pub async fn archive_backlog(primary: &Remote) -> Result<String, Failure> {
+    let query = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND current_setting('archive_mode') <> 'off' \
+        AND current_setting('archive_command') || current_setting('archive_library') <> ''";
+    value(primary, query).await
+}
+
+/// The processes that send WAL to other programs than pgstead's members.
+pub async fn senders_of_consumers(primary: &Remote) -> Result<Vec<i32>, Failure> {
+    let query = "SELECT pid FROM pg_stat_replication WHERE application_name !~ '^pgstead'";
+    Ok(primary.values(DOING, query).await.map_err(unusable)?.iter().filter_map(|pid| pid.parse().ok()).collect())
 }
 
 /// The listed server that runs in `data`. Its `postmaster.pid` has the process, the start time, the port and the shared memory.

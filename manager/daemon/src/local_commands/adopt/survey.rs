@@ -5,14 +5,17 @@ use super::directory::{self, Control};
 use super::old_servers::{self, Standbys, unusable};
 use super::patroni::{Member, dynamic_configuration};
 use crate::host::pool_config::PoolDriver;
+use pgstead_api::HIDDEN;
 use pgstead_api::imports::{ImportObstacleView, ImportView};
 use pgstead_api::view::{ClusterView, DataState, MemberState, MemberView};
-use pgstead_cli::adoption::{Host, Inputs, Translation, read_hba, translate};
+use pgstead_cli::adoption::{Difference, Host, Inputs, Running, Translation, compare, read_hba, translate};
 use pgstead_cli::{Failure, Screen};
 use pgstead_replication::import::read_facts;
+use pgstead_replication::instance::SAFE_SETTINGS;
 use pgstead_replication::remote::Remote;
 use pgstead_replication::tablespaces;
 use pgstead_types::majors;
+use pgstead_types::settings::Settings;
 use pgstead_types::source_facts::SourceFacts;
 use pgstead_types::spec::ClusterSpec;
 use std::path::PathBuf;
@@ -34,6 +37,10 @@ pub struct Survey {
     /// It has the obstacles of this host too.
     pub plan: ImportView,
     pub own_slot: Option<String>,
+    /// Those that are not accepted are obstacles too.
+    pub differences: Vec<Difference>,
+    /// The one that this host's server has in force.
+    pub archive_command: Option<String>,
 }
 
 #[derive(Default)]
@@ -72,14 +79,36 @@ impl Adoption<'_> {
             Some(patroni) => patroni.members().await?,
             None => Vec::new(),
         };
-        let translation = self.translate(own.as_ref().unwrap_or(&primary), own.is_some(), &facts).await?;
+        let server = own.as_ref().unwrap_or(&primary);
+        // The plan says why a server that is too old, or a login that is no superuser, gives no facts.
+        let has_facts = !facts.system_identifier.is_empty();
+        let running = if has_facts { old_servers::describe(server).await? } else { Running::default() };
+        let translation = self.translate(server, own.is_some(), &facts, &running).await?;
         let spec = self.args.spec(translation.spec.clone(), screen.input)?;
         let mut plan = self.client.check_adoption(&self.body(&spec, false)).await?;
-        let (mut obstacles, mut own_slot) = (Obstacles::default(), None);
-        // The plan already says why a server that is too old, or a login that is no superuser, gives no facts.
-        if !facts.system_identifier.is_empty() {
+        let (mut obstacles, mut own_slot, mut differences) = (Obstacles::default(), None, Vec::new());
+        let archive_command = running.archive_command().map(str::to_string);
+        let (mut accepted, member_names) =
+            (self.args.accept.clone(), Vec::from_iter(members.iter().map(|member| member.member.as_str())));
+        if has_facts {
+            let cluster = self.cluster().await?;
+            let recorded = cluster.as_ref().map_or(&plan.spec, |view| &view.spec);
+            let mut running = running;
+            running.add_users_of(
+                old_servers::describe(&primary).await?,
+                cluster.is_none().then_some(member_names.as_slice()),
+            );
+            let settings = self.future_settings(recorded, &spec);
+            differences = compare(&running, &settings, &recorded.clients);
+            // `--set` names its setting too. On a later host it has no effect.
+            let set = self.args.create.keys.set.iter().map(|(name, value)| (name.to_ascii_lowercase(), value));
+            let effective = set.filter(|(name, value)| settings.get(name) == Some(*value));
+            accepted.extend(effective.map(|(name, _)| format!("setting:{name}")));
+            if archive_command.is_some() && old_servers::archive_backlog(&primary).await? != "0" {
+                plan.notes.push("WAL waits for archive_command; the writes move only after it is archived".to_string());
+            }
             self.check_directory(&plan.spec, &facts, &mut obstacles)?;
-            self.check_cluster(self.cluster().await?.as_ref(), is_primary, &mut obstacles);
+            self.check_cluster(cluster.as_ref(), is_primary, &mut obstacles);
             self.check_hosts(&facts, &members, &mut obstacles);
             match &own {
                 Some(own) if !is_primary => {
@@ -97,12 +126,37 @@ impl Adoption<'_> {
             let remedy = "give --stop-source, with the command that stops Patroni or the server";
             obstacles.add(format!("Postgres still runs in {}", data.display()), remedy);
         }
+        for Difference { name, problem, remedy } in &differences {
+            match accepted.contains(name) {
+                true => plan.notes.push(format!("accepted as {name}: {problem}")),
+                false => obstacles.add(problem, format!("{remedy}; or give --accept {name}")),
+            }
+        }
         plan.obstacles.extend(obstacles.0);
-        Ok(Survey { primary, is_primary, runs, facts, translation, spec, plan, own_slot })
+        Ok(Survey { primary, is_primary, runs, facts, translation, spec, plan, own_slot, differences, archive_command })
+    }
+
+    /// The settings of this host's future member. `recorded` is the spec as the API shows it, and `own` as this command has made it.
+    fn future_settings(&self, recorded: &ClusterSpec, own: &ClusterSpec) -> Settings {
+        let rule = own.hosts.get(&self.node.name).or(recorded.hosts.get(&self.node.name));
+        let of_host = rule.map(|rule| rule.settings.clone()).unwrap_or_default();
+        let mut settings = Settings::from(SAFE_SETTINGS.map(|(name, value)| (name.to_string(), value.to_string())));
+        for (name, value) in recorded.effective_settings().into_iter().chain(of_host) {
+            // The API hides secrets. The first host has taken them from the same primary as this command.
+            let value = if value == HIDDEN { own.setting(&name).map_or(value, str::to_string) } else { value };
+            settings.insert(name.to_ascii_lowercase(), value);
+        }
+        settings
     }
 
     /// `server` is this host's, or else the primary, whose files probably have the same paths.
-    async fn translate(&self, server: &Remote, is_own: bool, facts: &SourceFacts) -> Result<Translation, Failure> {
+    async fn translate(
+        &self,
+        server: &Remote,
+        is_own: bool,
+        facts: &SourceFacts,
+        running: &Running,
+    ) -> Result<Translation, Failure> {
         let inside = self.place.path.join("pg_hba.conf");
         let hba = match facts.is_superuser && (is_own || !pgstead_nofollow::exists(&inside)) {
             true => PathBuf::from(old_servers::value(server, "SHOW hba_file").await?),
@@ -117,6 +171,7 @@ impl Adoption<'_> {
             dynamic: dynamic_configuration(&self.place.path),
             pg_hba: Some(read_hba(&hba).map_err(Failure::usage)?),
             settings,
+            groups: running.groups(),
         };
         translate(self.name, &inputs).map_err(Failure::usage)
     }

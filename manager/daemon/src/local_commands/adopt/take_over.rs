@@ -16,11 +16,14 @@ use pgstead_replication::remote::Remote;
 use pgstead_replication::{proc, tablespaces};
 use pgstead_types::source_facts::HostState;
 use pgstead_types::spec::{ClusterSpec, Durability};
-use pgstead_types::{FindingCode, Position};
+use pgstead_types::{FindingCode, Position, Tick};
 use std::time::Duration;
 
 /// After this long without a leader, the old primary's directory joins first. It has all WAL, which the head may lack.
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(15);
+
+/// A consumer has this long to fetch the last WAL, while no server takes writes.
+const CONSUMER_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Adoption<'_> {
     /// Runs the steps up to the one that takes the directory from its place.
@@ -67,6 +70,8 @@ impl Adoption<'_> {
 
     async fn stop_primary(&self, survey: &Survey, note: &mut Note, screen: &mut Screen<'_>) -> Result<(), Failure> {
         let (primary, body) = (&survey.primary, self.body(&survey.spec, true));
+        // The old cluster still has its last standby during this wait.
+        self.until(screen, async || self.check_archived(primary).await).await?;
         old_servers::announce_last_step(primary).await?;
         if let Err(waiting) = self.check_others_adopted(primary).await {
             screen.note(&format!("the last step has begun, and waits: {}", waiting.message))?;
@@ -104,11 +109,57 @@ impl Adoption<'_> {
         screen.note(
             "the primary stops now. If this command is interrupted, no server takes writes until you run it again",
         )?;
-        self.run_stop_command(true).await?;
-        if self.patroni.is_some() {
-            self.stop_postgres()?;
+        let senders = old_servers::senders_of_consumers(primary).await?;
+        let stop = async {
+            self.run_stop_command(true).await?;
+            if self.patroni.is_some() {
+                self.stop_postgres()?;
+            }
+            self.await_stop(screen).await
+        };
+        tokio::select! {
+            stopped = stop => stopped,
+            failure = self.end_late_senders(&senders) => Err(failure),
         }
-        self.await_stop(screen).await
+    }
+
+    /// A stopping primary archives all waiting segments, while it takes no writes.
+    async fn check_archived(&self, primary: &Remote) -> Result<(), Failure> {
+        match old_servers::archive_backlog(primary).await? {
+            count if count == "0" || self.accepts("archive-backlog") => Ok(()),
+            count => Err(refused(format!(
+                "{count} WAL segments wait for archive_command, and would lengthen the pause; repair the command if it fails, \
+                 or give --accept archive-backlog"
+            ))),
+        }
+    }
+
+    /// A stopping primary waits for every WAL sender, also for that of a frozen consumer. This returns only if it fails.
+    async fn end_late_senders(&self, senders: &[i32]) -> Failure {
+        let data = &self.place.path;
+        let is_stopping = || {
+            let pid_file = pgstead_nofollow::read_to_string(data.join("postmaster.pid"));
+            pid_file.is_ok_and(|text| text.lines().any(|line| line.trim() == "stopping"))
+        };
+        let mut since = Tick::now();
+        while Tick::now().since(since) < CONSUMER_PATIENCE {
+            // The shutdown checkpoint is the last WAL, and waits for no consumer.
+            if !is_stopping() || Control::read(data).is_ok_and(|control| control.is_in_last_checkpoint) {
+                since = Tick::now();
+            }
+            tokio::time::sleep(CONSUMER_PATIENCE / 20).await;
+        }
+        // A sender with a full socket blocks again while it reports the first signal.
+        loop {
+            let ended = proc::postgres_in(data).and_then(|all| {
+                let mut late = all.iter().filter(|process| senders.contains(&process.pid));
+                late.try_for_each(|sender| sender.id().signal(rustix::process::Signal::TERM).map(drop))
+            });
+            if let Err(why) = ended {
+                return cannot("end the WAL senders of consumers in", data)(why);
+            }
+            tokio::time::sleep(CONSUMER_PATIENCE / 20).await;
+        }
     }
 
     /// Goes on after the primary has stopped. No other server may have taken its place meanwhile.

@@ -1,5 +1,6 @@
 //! Adoptions in place, under write load. Each old server belongs to the node with its number.
 
+mod differences;
 mod measure;
 mod patroni;
 mod plain;
@@ -26,10 +27,11 @@ impl Old<'_> {
         let hosts = Vec::from_iter(self.servers.iter().map(|one| format!("{}:{}", one.host(), one.port()))).join(",");
         let file = server.address_file(&format!("postgresql://admin:{}@{hosts}/app", ForeignPostgres::PASSWORD))?;
         let (folder, config) = (server.folder(), self.bed.node(index + 1).config());
-        let mut line = format!(
-            "cluster adopt app --from-file {file} --allow-superuser admin --timeout 150s --config {}",
-            config.display()
-        );
+        let mut line =
+            format!("cluster adopt app --from-file {file} --allow-superuser admin --config {}", config.display());
+        if !options.contains(&"--timeout") {
+            line += " --timeout 150s";
+        }
         if folder.join("patroni.yml").exists() {
             line += &format!(" --patroni {0}/patroni.yml --patronictl {0}/patronictl", folder.display());
         } else if !options.contains(&"--data-dir") {

@@ -78,6 +78,7 @@ mod slow {
         ensure!(old.inodes_of_members().await? == inodes, "a member was copied: {}", bed.describe().await);
         ensure!(old.target().connect().await.is_err(), "an old server takes writes");
 
+        old.is_refused(0, &["--undo", "--yes"], "begin on the former primary's host").await?;
         old.is_killed(1, &["--undo", "--yes"], "taken_back").await?;
         for index in [1, 0, 2] {
             let start = async {
