@@ -123,6 +123,8 @@ impl Raw {
             bytes.extend(*body);
         }
         self.stream.write_all(&bytes).await.unwrap();
+        // TLS keeps the end of a message that has filled the socket.
+        self.stream.flush().await.unwrap();
     }
 
     /// The next message; `None` when there will be none any more.
