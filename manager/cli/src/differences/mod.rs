@@ -1,6 +1,6 @@
 //! Compares a running server with the cluster that is to replace it, and gives each difference a name that an operator can accept.
 //!
-//! It compares results, and shares no code with `translate`. So it also judges a spec that somebody has written by hand.
+//! The comparison uses no code of `translate`, which turns `pg_hba.conf` into a spec. So it also checks a spec from `--file`.
 
 mod difference;
 mod logins;
