@@ -195,7 +195,13 @@ impl<R: AsyncRuntime> Consensus<R> {
 
     async fn write_membership(&self, change: ChangeMembers<NodeId, RaftAddress>) -> Result<(), MembershipError> {
         match self.running().raft.change_membership(change, true).await {
-            Ok(_) => Ok(()),
+            Ok(written) => {
+                // Raft answers before it publishes the membership, which the caller's next step reads.
+                let mut metrics = self.running().raft.metrics();
+                let entry = Some(written.log_id);
+                let _ = metrics.wait_until(|metrics| *metrics.membership_config.log_id() >= entry).await;
+                Ok(())
+            }
             // A new leader must commit an entry of its own term first. `change` waits for that, and tries again.
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::UncommittedLeaderLog(_),

@@ -55,14 +55,8 @@ impl World {
         first.propose(found(), LIMIT).await.unwrap().unwrap();
         for n in 2..=3 {
             first.add_learner(id(n), address(n), LIMIT).await.unwrap();
+            assert!(first.membership().learners.contains(&id(n)), "a change is visible when it returns");
         }
-        // Raft answers a change before it publishes the new membership.
-        let has_learners = async {
-            while first.membership().learners != voters([2, 3]) {
-                tokio::task::yield_now().await;
-            }
-        };
-        within("learners", has_learners).await;
         first.change_voters(voters([1, 2, 3]), LIMIT).await.unwrap();
         world
     }
