@@ -69,7 +69,8 @@ def pytest(directory, env, arguments):
 
 def asyncpg(fetched, env):
     # These test the driver's sources, or its timers of 0.2 s, which a busy machine misses.
-    chosen = "not test__sourcecode and not test__environment and not max_inactive_time"
+    # The last one fails on a direct connection too, and leaves a task whose error fails some later test.
+    chosen = "not test__sourcecode and not test__environment and not max_inactive_time and not pool_remote_close"
     return pytest(fetched / "asyncpg", env | {"PGDATABASE": "postgres"}, ["tests", "-k", chosen])
 
 

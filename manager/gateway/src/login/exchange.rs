@@ -1,11 +1,12 @@
 //! A client's login at a member, message by message. The gateway changes the messages only if the client sees another channel than the
-//! member does: another certificate, or no TLS. From every SCRAM login it learns the client's key, if it can read the role's verifier.
+//! member does, or has begun its login at another member. From every SCRAM login it learns the client's key, if it can read the role's verifier.
 
 use super::credential::{Credential, ScramKeys};
+use super::dialogue::Dialogue;
 use super::greeting::Greeting;
 use super::lookup::Lookup;
 use super::scram::{self, Block, ClientFirst, EndPoint, Failure, Transcript, Verifier};
-use super::side::{Aborted, MD5, OK, SASL, SASL_CONTINUE, SASL_FINAL, Side, encode_request, violation};
+use super::side::{Aborted, MD5, OK, SASL, SASL_CONTINUE, SASL_FINAL, Side, violation};
 use crate::protocol::wire::{Fatal, encode_message};
 use crate::tls::provider::fill_random;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub struct Exchange<'a, C, M> {
     pub client: Side<'a, C>,
     pub member: Side<'a, M>,
     pub channel: Channel<'a>,
+    pub dialogue: &'a mut Dialogue,
     /// `None` while the members do not let gateways read verifiers.
     pub lookup: Option<Lookup<'a>>,
     /// How long a rebinding repeats failed look-ups.
@@ -56,9 +58,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin> Excha
     pub async fn run(&mut self) -> Result<LoggedIn, Aborted> {
         let mut prelude = Vec::new();
         let first = self.member.next_request(&mut prelude).await;
-        if !prelude.is_empty() {
-            self.client.send(&prelude).await?;
-        }
+        self.dialogue.send_prelude(&mut self.client, &prelude).await?;
         let (mut request, mut learned) = (first?, Learned::Nothing);
         loop {
             match (request.0, &self.channel) {
@@ -68,7 +68,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin> Excha
                     (request, learned) = outcome;
                     continue;
                 }
-                (SASL_FINAL, _) => self.client.send(&encode_request(SASL_FINAL, &request.1)).await?,
+                (SASL_FINAL, _) => self.dialogue.tell(&mut self.client, SASL_FINAL, &request.1).await?,
                 (MD5 | SASL_CONTINUE, _) | (_, Channel::Unchanged(_) | Channel::Rebound { .. }) => {
                     let (kind, body) = self.ask_client(request.0, &request.1).await?;
                     self.member.send(&encode_message(kind, &[&body])).await?;
@@ -80,6 +80,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin> Excha
             }
             request = self.next_request().await?;
         }
+        self.dialogue.finish()?;
         let greeting = Greeting::read(&mut self.member, &prelude).await?;
         let keys = match (learned, &self.lookup) {
             (Learned::Keys(keys), _) => Some(keys),
@@ -106,27 +107,39 @@ impl<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin> Excha
         let Some(transcript) = Transcript::parse(first.bare, &request.1) else {
             return Ok((request, Learned::Nothing));
         };
-        self.client.send(&encode_request(SASL_CONTINUE, &request.1)).await?;
-        if let (true, Channel::Rebound { client, member }, Some(lookup)) = (first.binds, &self.channel, &self.lookup) {
-            let rebinding = Rebinding { lookup, transcript, client_end_point: client, member_end_point: member };
-            let (answer, keys) = rebinding.run(&mut self.client, &mut self.member, self.hold).await?;
+        let told = self.dialogue.told(SASL_CONTINUE).filter(|_| self.lookup.is_some()).unwrap_or(&request.1).to_vec();
+        self.dialogue.tell(&mut self.client, SASL_CONTINUE, &told).await?;
+        let is_rebound = first.binds && matches!(self.channel, Channel::Rebound { .. });
+        if let Some(lookup) = self.lookup.as_ref().filter(|_| is_rebound || told != request.1) {
+            let of_client = Transcript::parse(first.bare, &told).ok_or_else(|| violation("malformed SCRAM message"))?;
+            let rebinding = Rebinding {
+                lookup,
+                client: (of_client, self.channel.of_client().filter(|_| first.binds)),
+                member: (transcript, self.channel.of_member().filter(|_| first.binds)),
+            };
+            // The client hashes its password meanwhile.
+            let verifier = lookup.find(&rebinding.member.0.salt, self.hold).await;
+            let (b'p', last) = self.dialogue.hear(&mut self.client).await? else {
+                return Err(violation("expected a SASL response"));
+            };
+            let (answer, keys) = rebinding.run(&last, verifier.map_err(Aborted::Refused)?, &mut self.member).await?;
             return Ok(((SASL_FINAL, answer.into_bytes()), Learned::Keys(keys)));
         }
-        let (kind, last) = self.client.next().await?;
+        let (kind, last) = self.dialogue.hear(&mut self.client).await?;
         self.member.send(&encode_message(kind, &[&last])).await?;
         Ok((self.next_request().await?, Learned::Witnessed { transcript, last, binds: first.binds }))
     }
 
     async fn ask_client(&mut self, code: u32, data: &[u8]) -> Result<(u8, Vec<u8>), Aborted> {
-        self.client.send(&encode_request(code, data)).await?;
-        self.client.next().await
+        self.dialogue.tell(&mut self.client, code, data).await?;
+        self.dialogue.hear(&mut self.client).await
     }
 
     async fn next_request(&mut self) -> Result<(u32, Vec<u8>), Aborted> {
         let mut notices = Vec::new();
         let request = self.member.next_request(&mut notices).await;
         if !notices.is_empty() {
-            self.client.send(&notices).await?;
+            self.dialogue.send(&mut self.client, &notices).await?;
         }
         request
     }
@@ -138,6 +151,13 @@ impl Channel<'_> {
             Self::Plain => None,
             Self::Unchanged(end_point) => *end_point,
             Self::Rebound { client, .. } => Some(client),
+        }
+    }
+
+    fn of_member(&self) -> EndPoint<'_> {
+        match self {
+            Self::Rebound { member, .. } => Some(member),
+            _ => self.of_client(),
         }
     }
 }
@@ -161,27 +181,23 @@ async fn recover_afterwards(
     }
 }
 
-/// Moves a SCRAM proof from the client's channel to the member's.
+/// Moves a SCRAM proof from the client's exchange to the member's. They differ in their channel, or in the server's nonce.
 struct Rebinding<'a> {
     lookup: &'a Lookup<'a>,
-    transcript: Transcript,
-    client_end_point: &'a [u8],
-    member_end_point: &'a [u8],
+    client: (Transcript, EndPoint<'a>),
+    member: (Transcript, EndPoint<'a>),
 }
 
 impl Rebinding<'_> {
-    /// Returns the server's last message as the client expects it.
-    async fn run<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin>(
+    /// Takes the client's last message. Returns the server's last message as the client expects it.
+    async fn run<M: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        client: &mut Side<'_, C>,
+        last: &[u8],
+        verifier: Option<Verifier>,
         member: &mut Side<'_, M>,
-        hold: Duration,
     ) -> Result<(String, ScramKeys), Aborted> {
-        let (transcript, end_point) = (&self.transcript, Some(self.member_end_point));
-        // The client hashes its password meanwhile.
-        let verifier = self.lookup.find(&transcript.salt, hold).await;
-        let (b'p', last) = client.next().await? else { return Err(violation("expected a SASL response")) };
-        let proven = self.check(&last, verifier.map_err(Aborted::Refused)?).await;
+        let (transcript, end_point) = (&self.member.0, self.member.1);
+        let proven = self.check(last, verifier).await;
         let message = match &proven {
             Ok((_, keys)) => transcript.prove(&keys.key, end_point),
             // Postgres refuses a random proof as it refuses any wrong password, and logs it.
@@ -204,8 +220,8 @@ impl Rebinding<'_> {
     }
 
     async fn check(&self, message: &[u8], verifier: Option<Verifier>) -> Result<(String, ScramKeys), Failure> {
-        let transcript = &self.transcript;
-        let last = transcript.parse_final(message, Some(self.client_end_point))?;
+        let transcript = &self.client.0;
+        let last = transcript.parse_final(message, self.client.1)?;
         let keys = match recover(transcript, &last, Some(verifier.ok_or(Failure::Proof)?)) {
             Some(keys) => keys,
             None => recover(transcript, &last, self.lookup.recheck(&transcript.salt).await).ok_or(Failure::Proof)?,

@@ -4,6 +4,7 @@
 pub(crate) mod by_credential;
 pub(crate) mod choices;
 pub(crate) mod credential;
+pub(crate) mod dialogue;
 pub(crate) mod door;
 pub(crate) mod exchange;
 pub(crate) mod greeting;

@@ -33,6 +33,15 @@ pub enum Aborted {
 }
 
 impl Aborted {
+    /// Whether the reason may be that the member has stopped, or has left the routes.
+    pub fn may_be_departure(&self) -> bool {
+        match self {
+            Self::Refused(why) => why.code == "57P01",
+            Self::Denied { error, .. } => matches!(error.code(), "57P01" | "57P02" | "57P03"),
+            Self::Closed => true,
+        }
+    }
+
     pub fn is_wrong_password(&self) -> bool {
         match self {
             Self::Refused(why) => why.code == "28P01",

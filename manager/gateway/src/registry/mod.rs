@@ -34,7 +34,14 @@ const LIST_DEADLINE: Duration = Duration::from_secs(2);
 const ZEROS_UP_TO: usize = 500;
 
 pub struct LoginUnderWay {
-    _under_way: oneshot::Sender<()>,
+    under_way: oneshot::Sender<()>,
+}
+
+impl LoginUnderWay {
+    /// No planned change waits for this login any more.
+    pub fn is_overdue(&self) -> bool {
+        self.under_way.is_closed()
+    }
 }
 
 #[derive(Clone)]
@@ -82,7 +89,7 @@ impl Registry {
             }
             drop(presence);
         });
-        LoginUnderWay { _under_way: under_way }
+        LoginUnderWay { under_way }
     }
 
     /// Signals the sessions of every cluster whose route differs between the two tables. `next` must be in force already.

@@ -10,7 +10,9 @@ use crate::connections::client_stream::ClientStream;
 use crate::connections::member::Greeted;
 use crate::login::choices::Choices;
 use crate::login::credential::Credential;
+use crate::login::dialogue::Dialogue;
 use crate::login::exchange::{Channel, Exchange, LoggedIn};
+use crate::login::greeting::Greeting;
 use crate::login::oids::Oids;
 use crate::login::side::{Aborted, Side};
 use crate::login::trusted::{LoginGate, Trusted};
@@ -19,6 +21,7 @@ use crate::login::wrong_passwords::Guesser;
 use crate::login::{by_credential, own_answer};
 use crate::protocol::messages::{AUTHENTICATION_OK, Parameters};
 use crate::protocol::wire::Fatal;
+use crate::registry::LoginUnderWay;
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::{Shared, Stopping};
 use crate::state;
@@ -41,6 +44,8 @@ const TURN_MAX: Duration = Duration::from_millis(250);
 const TURN_WAIT_MIN: Duration = Duration::from_secs(5);
 /// If a pooled client takes longer for its proof, Postgres is asked again.
 const PROOF_MAX: Duration = Duration::from_secs(1);
+/// How many members a login may lose. One that closes every connection must not keep the client waiting.
+const RESTARTS_MAX: u32 = 3;
 
 /// A client whose start-up packet has passed the rules and the limits.
 pub struct Entry<'a> {
@@ -72,6 +77,17 @@ pub struct Admitted {
     pub greeting: Vec<u8>,
     /// The length of the secret in the client's cancel key.
     pub secret_bytes: usize,
+}
+
+/// A login that a member has accepted.
+struct Accepted {
+    cleared: Cleared,
+    cluster: Arc<Cluster>,
+    backend: Backend,
+    greeting: Greeting,
+    credential: Option<Credential>,
+    oids: Option<Oids>,
+    under_way: LoginUnderWay,
 }
 
 /// If the member refuses the client, the client gets the member's own error here, and the result is [`NoMember::ClientLeft`].
@@ -217,17 +233,18 @@ impl Entry<'_> {
         Ok(Admitted { cleared, credential, oids: Some(login.oids), backend: None, parameters, greeting, secret_bytes })
     }
 
-    /// Lets a member check the client.
-    async fn pass_through(
+    /// Lets one member check the client. `turn` is given up if that takes long.
+    async fn try_member(
         &mut self,
-        gate: Option<&LoginGate>,
-        mut turn: Option<MutexGuard<'_, ()>>,
-    ) -> Result<Admitted, NoMember> {
-        let began_at = Tick::now();
-        let Found { cleared, cluster, target, mut greeted, under_way: _under_way } = self.search().await?;
+        found: Found,
+        dialogue: &mut Dialogue,
+        turn: &mut Option<MutexGuard<'_, ()>>,
+    ) -> Result<Accepted, Aborted> {
+        let Found { cleared, cluster, target, mut greeted, under_way } = found;
         let login = {
             let mut exchange = Exchange {
                 channel: channel(self.visitor, &greeted),
+                dialogue,
                 client: Side { stream: &mut *self.stream, unread: &mut *self.early },
                 member: Side { stream: &mut greeted.stream, unread: &mut greeted.answer },
                 lookup: self.visitor.lookup(&self.shared.verifiers, &cluster, &target.member),
@@ -245,30 +262,64 @@ impl Entry<'_> {
         let LoggedIn { greeting, credential } = match login {
             Ok(login) => login,
             Err(why) => {
-                let why = self.fail(why).await;
                 // Without a TLS farewell, Postgres would log an error for each client that leaves to ask for its password.
-                let _ = tokio::time::timeout(CLOSE_DEADLINE, greeted.stream.shutdown()).await;
+                tokio::spawn(async move { tokio::time::timeout(CLOSE_DEADLINE, greeted.stream.shutdown()).await });
                 return Err(why);
             }
         };
         let mut backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
-        // libpq goes on to its next host only if it is refused before AuthenticationOk.
-        if self.access == Access::ReadWrite && backend.parameters.is_standby() {
-            let (name, member) = (&cluster.route.name, backend.target.member.endpoint.member);
-            tracing::warn!(cluster = %name, %member, "the leader in the routes is a standby");
-            backend.close().await;
-            return Err(NoMember::Told(leader_is_standby(&cluster)));
-        }
         let credential = credential.or((cleared.method() == Method::Cert).then_some(Credential::Certificate));
         let mut oids = None;
         if self.choices.pool == PoolMode::Transaction && credential.is_some() {
             match read_oids(self.shared, &cluster, &mut backend).await {
                 Ok(read) => oids = Some(read).filter(|read| !read.has_login_trigger),
                 Err(why) => {
-                    backend.close().await;
-                    return Err(self.fail(why).await);
+                    tokio::spawn(backend.close());
+                    return Err(why);
                 }
             }
+        }
+        Ok(Accepted { cleared, cluster, backend, greeting, credential, oids, under_way })
+    }
+
+    /// A planned change has stopped waiting for this login, so it may drop the member before the session is probed.
+    fn comes_too_late(&self, login: &Accepted) -> bool {
+        let target = &login.backend.target;
+        let is_left = |now: Arc<Cluster>| now.holds(target, Tick::now()) || !now.still_serves(target);
+        login.credential.is_some()
+            && login.under_way.is_overdue()
+            && self.shared.cluster(self.cluster).is_some_and(is_left)
+    }
+
+    /// Lets a member check the client. If that member leaves meanwhile, the login goes on at the next one.
+    async fn pass_through(
+        &mut self,
+        gate: Option<&LoginGate>,
+        mut turn: Option<MutexGuard<'_, ()>>,
+    ) -> Result<Admitted, NoMember> {
+        let (began_at, mut dialogue, mut restarts) = (Tick::now(), Dialogue::default(), 0);
+        let Accepted { cleared, cluster, backend, greeting, credential, oids, under_way: _under_way } = loop {
+            let found = self.search().await.map_err(|why| match why {
+                // The other cluster would ask the client from the beginning.
+                NoMember::Moved(_) if restarts > 0 => NoMember::Told(Dialogue::cannot_go_on()),
+                why => why,
+            })?;
+            let login = self.try_member(found, &mut dialogue, &mut turn).await;
+            let may_restart = restarts < RESTARTS_MAX && dialogue.rewind();
+            match login {
+                Ok(login) if may_restart && self.comes_too_late(&login) => drop(tokio::spawn(login.backend.close())),
+                Ok(login) => break login,
+                Err(why) if may_restart && why.may_be_departure() => {}
+                Err(why) => return Err(self.fail(why).await),
+            }
+            restarts += 1;
+        };
+        // libpq goes on to its next host only if it is refused before AuthenticationOk.
+        if self.access == Access::ReadWrite && backend.parameters.is_standby() {
+            let (name, member) = (&cluster.route.name, backend.target.member.endpoint.member);
+            tracing::warn!(cluster = %name, %member, "the leader in the routes is a standby");
+            backend.close().await;
+            return Err(NoMember::Told(leader_is_standby(&cluster)));
         }
         if let (Some(gate), Some(credential), Some(oids)) = (gate, &credential, oids) {
             gate.store(Trusted::new(credential.clone(), oids, &greeting, began_at));

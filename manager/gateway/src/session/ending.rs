@@ -121,7 +121,7 @@ pub fn stopped() -> Fatal {
     Fatal::new("57P01", "the gateway is stopping; reconnect")
 }
 
-/// The error for a session whose member the routes have dropped, if the gateway keeps no sessions or the login is not complete.
+/// The error for a session whose member the routes have dropped, before its login was complete.
 pub fn deposed(cluster: &str, target: &Target) -> Fatal {
     Unmoved { cause: Cause::dropped(target), obstacle: None, detail: None }.error(cluster)
 }

@@ -32,7 +32,7 @@ const REJECTED_MAX: Duration = Duration::from_secs(2);
 const RETURNS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How long a planned change waits for a login: in all, and while it holds the other clients. The second is shorter than one attempt
-/// to park, so a stalled login cannot block the change. Its client gets an error when the member stops.
+/// to park, so a stalled login cannot block the change. That login goes on at the next member.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
 const LOGIN_PATIENCE_PARKED: Duration = Duration::from_millis(150);
 

@@ -9,6 +9,7 @@ mod client_rules;
 mod dns;
 mod failovers;
 mod handover;
+mod interrupted_logins;
 mod leader_changes;
 mod listeners;
 mod logging_in_again;

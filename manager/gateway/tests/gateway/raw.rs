@@ -89,7 +89,7 @@ impl Raw {
     }
 
     /// The data of the next Authentication message.
-    async fn hear_authentication(&mut self) -> Vec<u8> {
+    pub async fn hear_authentication(&mut self) -> Vec<u8> {
         let message = self.hear().await.expect("the login goes on");
         assert_eq!(message.kind, b'R', "{}", String::from_utf8_lossy(&message.body));
         message.body[4..].to_vec()
