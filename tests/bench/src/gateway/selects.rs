@@ -147,9 +147,11 @@ fn print(all: &[Series<'_>], rounds: usize) {
     let mut rows = vec![
         ("selects at 16 clients, to HAProxy", rate(gateway, haproxy)),
         ("the same, pooled", rate(pooled, haproxy)),
+        ("CPU per select, to HAProxy", cpu(gateway, haproxy)),
         ("CPU per select, to PgBouncer", cpu(gateway, bouncer)),
         ("the same, both pooled", cpu(pooled, bouncer_pooled)),
         ("the same, pooled, to HAProxy", cpu(pooled, haproxy)),
+        ("pooled selects at 16 clients, to PgBouncer", rate(pooled, bouncer_pooled)),
         ("pooled selects at 256 clients, to PgBouncer", rate(many, bouncer_many)),
         ("pooled connects at 256 clients, to PgBouncer", rate(connects, bouncer_connects)),
         ("pooled selects, prepared to simple", rate(prepared, many)),

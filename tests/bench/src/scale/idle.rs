@@ -1,7 +1,7 @@
 //! Measures three idle nodes with one cluster, and three idle servers under Patroni at the same time. The CPU time is that of all their
 //! processes, with Postgres and with those that have ended. `BESIDE` names a binary that is measured afterwards.
 
-use super::idle_patroni::IdlePatroni;
+use super::patroni::Patroni;
 use crate::figures::{binaries, ratio, summary};
 use crate::idle_usage::{self, Usage, cpu_seconds_with_children, start_idle_cluster};
 use pgstead_cluster_tests::Process;
@@ -18,7 +18,7 @@ const SETTLING: Duration = Duration::from_secs(20);
 type Shares = BTreeMap<String, f64>;
 
 pub async fn measure(rounds: usize) -> anyhow::Result<()> {
-    let patroni = IdlePatroni::start().await?;
+    let patroni = Patroni::start().await?;
     for binary in binaries()? {
         let bed = start_idle_cluster(&binary).await?;
         let read = || {

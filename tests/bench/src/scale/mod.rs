@@ -6,7 +6,8 @@
 mod cache;
 mod fleet;
 mod idle;
-mod idle_patroni;
+mod patroni;
+mod slow_disk;
 mod wake;
 mod warm;
 

@@ -1,17 +1,17 @@
-//! The reference for idle nodes: three servers, each with a Patroni and a member of etcd. Both have their default times.
+//! The peer: three servers, each with a Patroni and a member of etcd. Both have their default times.
 
 use pgstead_cluster_tests::patroni::{NAMES, Program, configure, etcd_address, start_etcd, start_patroni};
-use pgstead_cluster_tests::{ForeignPostgres, Process, below_folder, postgres_bin, until};
+use pgstead_cluster_tests::{ForeignPostgres, Process, below_folder, postgres_bin, run, until};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
-pub struct IdlePatroni {
+pub struct Patroni {
     programs: Vec<Program>,
-    servers: Vec<ForeignPostgres>,
+    pub servers: Vec<ForeignPostgres>,
 }
 
-impl IdlePatroni {
+impl Patroni {
     /// Returns when two standbys stream.
     pub async fn start() -> anyhow::Result<Self> {
         let dcs = serde_json::json!({ "ttl": 30, "loop_wait": 10, "retry_timeout": 10, "synchronous_mode": true });
@@ -35,6 +35,34 @@ impl IdlePatroni {
             until(PATIENCE, is_up).await.map_err(failed)?;
         }
         Ok(all)
+    }
+
+    /// Repeats a command of `patronictl` until Patroni has done it. It refuses some with the exit code 0.
+    pub async fn control(&self, line: &str) -> anyhow::Result<()> {
+        let folder = self.servers[0].folder();
+        let config = folder.join("patroni.yml").display().to_string();
+        let args = Vec::from_iter(["-c", &config].into_iter().chain(line.split(' ')));
+        let is_done = async || match run(&folder.join("patronictl"), &args, &[]).await.and_then(|said| said.output()) {
+            Ok(said) if said.contains("Success") && !said.contains("ailed") => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        until(PATIENCE, is_done).await.map_err(|(_, seen)| anyhow::anyhow!("patronictl {line}: {seen}"))
+    }
+
+    /// Returns the name of the synchronous standby, once both standbys have replayed all WAL.
+    pub async fn until_caught_up(&self) -> anyhow::Result<String> {
+        let query = "SELECT max(application_name) FILTER (WHERE sync_state = 'sync') FROM pg_stat_replication \
+                     WHERE replay_lsn = pg_current_wal_flush_lsn() HAVING count(*) = 2";
+        let find = async || {
+            for server in &self.servers {
+                match server.sql("postgres", query).await {
+                    Ok(name) if !name.is_empty() => return Ok(name),
+                    _ => {}
+                }
+            }
+            Err("no primary has two current standbys".to_string())
+        };
+        until(PATIENCE, find).await.map_err(|(_, seen)| anyhow::anyhow!(seen))
     }
 
     /// Patroni, etcd and Postgres.
