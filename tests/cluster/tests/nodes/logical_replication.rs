@@ -235,7 +235,7 @@ async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart()
 }
 
 /// A user who follows the manual creates a logical slot and restarts the cluster at once. The slot must survive, although no daemon has
-/// seen it yet when the restart is requested.
+/// seen it yet when the restart is requested. It must also survive a switchover right afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
@@ -246,6 +246,9 @@ async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow:
         let name = format!("made_{round}");
         make_slot(&bed, &name, "").await?;
         bed.pgstead(&["cluster", "restart", "app"]).await?.output().context("restart")?;
+        // The copies were ready under the leader before, and are not yet under this one.
+        let switch = async || bed.run_command("cluster switchover app").await.map_err(|why| why.to_string());
+        bed.wait_for("a switchover is accepted", LATER, switch).await?;
         let there = async || {
             let client = consumer.connect().await.map_err(|error| error.to_string())?;
             let slots = "SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1";

@@ -59,6 +59,8 @@ pub struct SlotWatch {
 #[derive(Clone, Default)]
 struct Round {
     seen: Option<SlotsSeen>,
+    /// The standby's upstream when `seen` was read.
+    upstream: Option<Upstream>,
     /// Logical slots whose consumer was seen ahead of this leader's WAL. They are remembered, because new WAL soon hides the gap.
     ahead: BTreeSet<String>,
     /// When this standby last advanced the slots that it keeps for other members.
@@ -109,6 +111,15 @@ impl SlotWatch {
         if seen.as_primary().is_none() && seen.as_standby().is_none() {
             self.cancel_round();
             self.last.seen = None;
+        }
+        // pgstead's copies are ready only under one leader. A report from before would let a switchover drop them.
+        if !majors::SLOT_SYNC.is_in(cluster.postgres_major) {
+            if seen.as_primary().is_some() {
+                self.last.seen.take_if(|seen| seen.slots.iter().any(|slot| slot.synced));
+            } else if seen.as_standby().is_some_and(|standby| standby.upstream != self.last.upstream) {
+                let slots = self.last.seen.iter_mut().flat_map(|seen| &mut seen.slots);
+                slots.for_each(|slot| slot.temporary |= slot.synced);
+            }
         }
         let incomplete = self.last.seen.iter().flat_map(|seen| &seen.slots).any(|slot| slot.synced && slot.temporary);
         let is_awaited = incomplete || cluster.restart.is_some();
@@ -198,7 +209,7 @@ impl Round {
                 slots.revision = cluster.revision;
                 self.note_ahead(&mut slots);
                 self.log_lost(cluster, &slots);
-                self.seen = Some(slots);
+                (self.seen, self.upstream) = (Some(slots), seen.as_standby().and_then(|standby| standby.upstream));
             }
             Err(error) => tracing::debug!(%error, "cannot check the slots now"),
         }
