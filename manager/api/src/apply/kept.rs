@@ -48,7 +48,9 @@ pub(crate) fn drifted(spec: &ClusterSpec, roles: &[RoleSeen]) -> Vec<String> {
         format!("role {} has other options in Postgres; the leader restores them within a minute", seen.name)
     };
     let missing = spec.roles.keys().filter(|name| roles.iter().all(|seen| seen.name != **name));
-    let mut all = Vec::from_iter(missing.map(|name| format!("role {name} does not exist in Postgres")));
+    let mut all = Vec::from_iter(missing.map(|name| {
+        format!("role {name} does not exist in Postgres; if that lasts, see the findings of `pgstead cluster show`")
+    }));
     all.extend(roles.iter().filter(differs).map(say).chain(roles.iter().filter_map(|seen| ungranted(spec, seen))));
     all
 }
@@ -59,10 +61,35 @@ fn ungranted(spec: &ClusterSpec, seen: &RoleSeen) -> Option<String> {
     let groups = seen.member_of.difference(&wanted.member_of).filter(|group| !group.starts_with("pgstead_"));
     let mut rights = Vec::from_iter(groups.map(|group| format!("the membership in {group}")));
     rights.extend((seen.createdb && wanted.createdb.is_none()).then(|| "CREATEDB".to_string()));
+    rights.extend(seen.superuser.then(|| "SUPERUSER".to_string()));
+    rights.extend((!seen.login && wanted.login.is_none()).then(|| "NOLOGIN".to_string()));
+    let limit = seen.connection_limit.filter(|_| wanted.connection_limit.is_none());
+    rights.extend(limit.map(|limit| format!("CONNECTION LIMIT {limit}")));
     (!rights.is_empty()).then(|| {
         let (role, rights) = (&seen.name, rights.join(", "));
         format!(
-            "role {role} has rights that the file does not give: {rights}. Add them to the file, or revoke them by SQL"
+            "role {role} has rights or options that the file does not give: {rights}. Add them to the file, or remove them by SQL"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn an_option_that_the_file_lacks_is_a_difference() {
+        let spec = serde_json::from_value(json!({ "name": "app", "roles": { "rep": {} } })).unwrap();
+        let differences = |key: &str, value: Value| {
+            let mut seen =
+                json!({ "name": "rep", "login": true, "superuser": false, "has_password": true, "member_of": [] });
+            seen[key] = value;
+            drifted(&spec, &[serde_json::from_value(seen).unwrap()]).concat()
+        };
+        assert_eq!(differences("login", true.into()), "");
+        assert!(differences("superuser", true.into()).contains("SUPERUSER"));
+        assert!(differences("login", false.into()).contains("NOLOGIN"));
+        assert!(differences("connection_limit", 0.into()).contains("CONNECTION LIMIT 0"));
+    }
 }

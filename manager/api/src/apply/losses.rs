@@ -97,6 +97,10 @@ fn of_backups(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
             has_backups && before.drills.0.is_some() && after.drills.0.is_none(),
             "drills: restores are no longer tested".into(),
         ),
+        (
+            before.archive_command().is_some() && after.archive_command().is_none(),
+            "settings.archive_command: the archive gets no more WAL".into(),
+        ),
         (fewer_snapshots, "snapshots: fewer snapshots are kept".into()),
     ]));
     all
@@ -321,6 +325,7 @@ mod tests {
             ("roles.etl", role(json!({ "login": false })), role(json!({}))),
             ("roles.etl", none.clone(), role(json!({ "member_of": ["pg_read_server_files"] }))),
             ("snapshots", json!({ "snapshots": "every 6h keep 7d" }), json!({ "snapshots": "every 12h keep 7d" })),
+            ("settings.archive_command", json!({ "settings": { "archive_command": "cp %p /a/%f" } }), none.clone()),
             ("drills", near("drills", "weekly"), near("drills", "off")),
             ("tls.names", json!({ "tls": { "names": ["db.example.com"] } }), none.clone()),
             ("slot_wal_budget", json!({ "slot_wal_budget": "8GB" }), none.clone()),

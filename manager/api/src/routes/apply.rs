@@ -252,7 +252,7 @@ async fn plan_cluster(
         if let Some(held) = held.filter(|held| held.is_confirmed() && !spec.roles.is_empty() && operation.is_none()) {
             plan.drifted = match app.objects(held.id, ObjectsAsked::ListRoles).await {
                 Ok(ObjectsAnswer::Roles(roles)) => drifted(spec, &roles),
-                _ => vec!["its roles are not compared, because the leader did not answer".to_string()],
+                _ => vec!["its roles are not compared, because the leader did not answer; try again".to_string()],
             };
         }
         return Ok(Json(plan));
