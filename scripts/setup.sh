@@ -159,6 +159,7 @@ check_test() {
     has bird || [ -x /usr/sbin/bird ] || packages+=(bird2)
     has unbound || [ -x /usr/sbin/unbound ] || packages+=(unbound)
     has haproxy || [ -x /usr/sbin/haproxy ] || packages+=(haproxy)
+    [ -x /usr/sbin/pgbouncer ] || packages+=(pgbouncer)
     has pgbackrest || packages+=(pgbackrest)
     has dig || packages+=(bind9-dnsutils)
     has arping || packages+=(iputils-arping)
@@ -339,7 +340,7 @@ install_packages() {
     fi
     # Debian starts these at once, and unbound would become the machine's resolver. The tests run their own in namespaces.
     local pair unit
-    for pair in etcd-server:etcd bird2:bird haproxy:haproxy unbound:unbound unbound:unbound-resolvconf; do
+    for pair in etcd-server:etcd bird2:bird haproxy:haproxy pgbouncer:pgbouncer unbound:unbound unbound:unbound-resolvconf; do
         unit=${pair#*:}.service
         if [[ " ${packages[*]} " == *" ${pair%:*} "* ]] && [ -d /run/systemd/system ]; then
             say "masking $unit, so that it does not start; 'systemctl unmask $unit' undoes that"

@@ -8,7 +8,7 @@ use pgstead_types::spec::ClusterSpec;
 use std::io::BufRead;
 
 pub use crate::args::AdoptArgs;
-pub use crate::differences::{Difference, Running, compare};
+pub use crate::differences::{Difference, Running, compare, compare_running};
 pub use crate::render::import_plan;
 pub use crate::translate::{Host, Inputs, Translation, read_hba, read_patroni, translate};
 

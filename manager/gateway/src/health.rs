@@ -15,27 +15,31 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use pgstead_types::ClusterId;
 use pgstead_types::network::directory::{DirectoryCluster, DirectoryNode};
 use pgstead_types::routes::Endpoint;
 use pgstead_types::trust::cluster::TrustStage;
+use pgstead_types::{Bytes as WalBytes, ClusterId, Lsn};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// hyper's least buffer. It bounds the head of a request.
 const HEAD_BYTES_MAX: usize = 8192;
-const PATHS: &str = "expected /CLUSTER/ and one of writes, reads, primary, replica and read-only, without parameters";
+/// A frozen leader must not make the checks of all standbys time out.
+const LEADER_PATIENCE: Duration = Duration::from_millis(500);
+const PATHS: &str =
+    "expected /CLUSTER/ and one of writes, reads, primary, replica and read-only, with no parameter but lag=100MB";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Asked {
     /// Whether this gateway can serve a client of that port.
     Gateway(Access),
     /// Patroni's question: whether this host runs the leader, a standby, or either.
-    Host { leader: bool, standby: bool },
+    Host { leader: bool, standby: bool, lag_max: Option<WalBytes> },
 }
 
 /// The text for status 200, or for 503.
@@ -77,17 +81,31 @@ pub async fn serve(checks: Checks, mut stream: TcpStream, from: SocketAddr) {
 
 /// The cluster's name, if the path has one, and the question.
 fn parse(uri: &Uri) -> Option<(Option<&str>, Asked)> {
-    let path = uri.path().strip_prefix('/').filter(|_| uri.query().is_none())?;
+    let path = uri.path().strip_prefix('/')?;
+    let lag_max = match uri.query() {
+        Some(query) => Some(parse_lag(query.strip_prefix("lag=")?)?),
+        None => None,
+    };
     let (name, word) = path.split_once('/').map_or((None, path), |(name, word)| (Some(name), word));
     let asked = match word {
-        "writes" => Asked::Gateway(Access::ReadWrite),
-        "reads" => Asked::Gateway(Access::ReadOnly),
-        "" | "primary" | "master" | "leader" | "read-write" => Asked::Host { leader: true, standby: false },
-        "replica" => Asked::Host { leader: false, standby: true },
-        "read-only" | "health" => Asked::Host { leader: true, standby: true },
+        "writes" if lag_max.is_none() => Asked::Gateway(Access::ReadWrite),
+        "reads" if lag_max.is_none() => Asked::Gateway(Access::ReadOnly),
+        "" | "primary" | "master" | "leader" | "read-write" => {
+            Asked::Host { leader: true, standby: false, lag_max: None }
+        }
+        "replica" | "async" | "asynchronous" => Asked::Host { leader: false, standby: true, lag_max },
+        "read-only" => Asked::Host { leader: true, standby: true, lag_max },
+        "health" => Asked::Host { leader: true, standby: true, lag_max: None },
         _ => return None,
     };
     Some((name, asked))
+}
+
+/// Patroni takes a number of bytes, or a size with one of Postgres' units.
+fn parse_lag(text: &str) -> Option<WalBytes> {
+    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
+    let power = ["B", "kB", "MB", "GB", "TB"].iter().position(|known| *known == unit || unit.is_empty())?;
+    Some(WalBytes((number.parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as u64))
 }
 
 impl Checks {
@@ -111,7 +129,9 @@ impl Checks {
         };
         let verdict = match asked {
             Asked::Gateway(access) => self.judge_gateway(&table, id, listed, access).await,
-            Asked::Host { leader, standby } => self.judge_host(&table, id, listed, (leader, standby)).await,
+            Asked::Host { leader, standby, lag_max } => {
+                self.judge_host(&table, id, listed, (leader, standby), lag_max).await
+            }
         };
         verdict.map_or_else(|why| (StatusCode::SERVICE_UNAVAILABLE, why), |text| (StatusCode::OK, text))
     }
@@ -153,7 +173,7 @@ impl Checks {
         }
         if let Some(cluster) = cluster.filter(|cluster| !cluster.needs_detour(access)) {
             let standbys = cluster.staying_standbys().filter(|_| access == Access::ReadOnly);
-            let verdict = self.ask_any(cluster, cluster.route.leader.iter().chain(standbys).collect()).await;
+            let verdict = self.ask_any(cluster, cluster.route.leader.iter().chain(standbys).collect(), Lsn(0)).await;
             return match (verdict.is_ok(), access == Access::ReadWrite) {
                 (true, true) => Ok("this gateway serves writes"),
                 (true, false) => Ok("this gateway serves reads"),
@@ -179,6 +199,7 @@ impl Checks {
         id: ClusterId,
         listed: &DirectoryCluster,
         wanted: (bool, bool),
+        lag_max: Option<WalBytes>,
     ) -> Verdict {
         let runs = |_: &&Arc<Cluster>| listed.closed.is_none() && !listed.sleeps;
         let cluster = table.clusters.get(&id).filter(runs).ok_or("no member of the cluster serves on this host")?;
@@ -186,10 +207,20 @@ impl Checks {
         let leader = cluster.route.leader.iter().filter(|_| wanted.0 && !is_cut_off);
         let mut members = Vec::from_iter(leader.chain(cluster.staying_standbys().filter(|_| wanted.1)));
         members.retain(|endpoint| listed.members.get(&endpoint.member) == Some(&table.network.here));
-        self.ask_any(cluster, members).await
+        // As in Patroni, a standby does not lag while the leader's position is unknown.
+        let mut least = Lsn(0);
+        if let Some(lag_max) = lag_max.filter(|_| !members.is_empty())
+            && let Some(leader) = cluster.route.leader.as_ref().and_then(|leader| cluster.target_at(leader))
+            && let Ok(Some(end)) =
+                tokio::time::timeout(LEADER_PATIENCE, self.roles.confirm(cluster.clone(), leader)).await
+        {
+            least = Lsn(end.0.saturating_sub(lag_max.0));
+        }
+        self.ask_any(cluster, members, least).await
     }
 
-    async fn ask_any(&self, cluster: &Arc<Cluster>, members: Vec<&Endpoint>) -> Verdict {
+    /// A member passes only with the WAL up to `least`.
+    async fn ask_any(&self, cluster: &Arc<Cluster>, members: Vec<&Endpoint>, least: Lsn) -> Verdict {
         if members.is_empty() {
             return Err("no member has this role now");
         }
@@ -199,13 +230,16 @@ impl Checks {
         }
         let mut answers = FuturesUnordered::new();
         for member in members {
-            answers.extend(cluster.target_at(member).map(|target| self.roles.confirms(cluster.clone(), target)));
+            answers.extend(cluster.target_at(member).map(|target| self.roles.confirm(cluster.clone(), target)));
         }
-        while let Some(is_confirmed) = answers.next().await {
-            if is_confirmed {
-                return Ok("a member answers in this role");
+        let mut why = "no member answers in this role";
+        while let Some(position) = answers.next().await {
+            match position {
+                Some(position) if position >= least => return Ok("a member answers in this role"),
+                Some(_) => why = "the standby lags by more than that",
+                None => {}
             }
         }
-        Err("no member answers in this role")
+        Err(why)
     }
 }

@@ -207,8 +207,8 @@ async fn listen(
                             drop(open);
                         });
                     }
-                    Service::Cluster(cluster, access) => {
-                        let to = (address.clone(), Some((cluster, access)));
+                    Service::Cluster(..) | Service::HostPort(_) | Service::SharedPort => {
+                        let to = shared.routes.borrow().entrance(address, service);
                         tokio::spawn(async move {
                             session::serve(shared, stream, from, to, permit).await;
                             drop(open);
@@ -220,13 +220,6 @@ async fn listen(
                             crate::health::serve(crate::health::Checks { shared, roles, listening }, stream, from)
                                 .await;
                             drop((open, permit));
-                        });
-                    }
-                    Service::SharedPort => {
-                        let to = (address.clone(), None);
-                        tokio::spawn(async move {
-                            session::serve(shared, stream, from, to, permit).await;
-                            drop(open);
                         });
                     }
                 }

@@ -20,6 +20,8 @@ pub enum Service {
     SharedPort,
     /// The health checks of load balancers.
     Health,
+    /// Leads to this host's own member of the cluster.
+    HostPort(ClusterId),
     /// HTTP requests, for the replay with this name.
     Replay(String),
 }
@@ -97,11 +99,22 @@ fn of_deployment(network: &RouteNetwork) -> Claims {
     let replays = network.directory.replays_on(network.here);
     let replays = replays.map(|(name, replay)| (replay.port, Service::Replay(name.clone())));
     let shared = network.directory.settings.shared_port.map(|port| (port, Service::SharedPort));
-    let health = network.directory.settings.health_port().map(|port| (port, Service::Health));
     shared
         .into_iter()
-        .chain(health)
+        .chain(for_balancers(network))
         .chain(replays)
         .map(|(port, service)| (network.listen_address(port), service))
         .collect()
+}
+
+fn for_balancers(network: &RouteNetwork) -> Vec<(u16, Service)> {
+    let Some(balancer) = &network.directory.settings.balancer else { return Vec::new() };
+    let health = (balancer.health_port != 0).then_some((balancer.health_port, Service::Health));
+    let Some(port) = balancer.host_port else { return Vec::from_iter(health) };
+    match balancer.cluster.as_deref().and_then(|name| network.directory.cluster_named(name)) {
+        Some((id, listed)) if listed.has_member_on(network.here) => {
+            health.into_iter().chain([(port, Service::HostPort(id))]).collect()
+        }
+        _ => Vec::new(),
+    }
 }

@@ -175,6 +175,24 @@ impl RouteTable {
         self.network.own_node().is_some_and(|node| node.is_edge)
     }
 
+    /// The cluster's address that a client of this listening address counts as having dialled. The shared port has no cluster yet.
+    pub fn entrance(&self, address: &str, service: &Service) -> (String, Option<(ClusterId, Access)>) {
+        match *service {
+            Service::Cluster(id, access) => (address.to_string(), Some((id, access))),
+            Service::HostPort(id) => {
+                // While the leader is being replaced, its host holds the clients for the next one.
+                let listed = self.network.directory.clusters.get(&id);
+                let leader = listed.and_then(|listed| listed.members.get(&listed.leader.or(listed.last_leader)?));
+                let access = if leader == Some(&self.network.here) { Access::ReadWrite } else { Access::ReadOnly };
+                (
+                    self.clusters.get(&id).map_or(address, |cluster| cluster.address(access)).to_string(),
+                    Some((id, access)),
+                )
+            }
+            Service::SharedPort | Service::Health | Service::Replay(_) => (address.to_string(), None),
+        }
+    }
+
     /// Whether the address is that of a listed balancer. A host that was locked out speaks for no client.
     pub fn is_proxy(&self, address: IpAddr) -> bool {
         let is_denied = |cluster: &Arc<Cluster>| cluster.route.access.denied.contains(&address.to_canonical());

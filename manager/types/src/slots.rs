@@ -184,6 +184,14 @@ impl SlotSeen {
     }
 }
 
+/// From 15.19, 17.11 and 18.6 on, Postgres decodes only with the plugins that this setting lists.
+pub const ALLOWED_PLUGINS: &str = "output_plugin_libraries";
+
+/// `list` is a value of [`ALLOWED_PLUGINS`].
+pub fn allows_plugin(list: &str, plugin: &str) -> bool {
+    list.split(',').any(|listed| listed.trim().trim_matches('"') == plugin)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

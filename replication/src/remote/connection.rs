@@ -51,6 +51,27 @@ impl Remote {
         Self::find_primary(Backend::Ordinary, address).await
     }
 
+    /// Logs in to a member on this host as `postgres`. Only root and Postgres' user are admitted.
+    pub async fn connect_to_member(socket: &std::path::Path) -> Result<Self, RemoteError> {
+        let host = HostPort { host: socket.display().to_string(), port: 0 };
+        let unreachable = |why: std::io::Error| RemoteError::Unreachable { host: host.clone(), why: why.to_string() };
+        let found = pgstead_nofollow::Socket::find(socket).map_err(unreachable)?;
+        let stream = tokio::net::UnixStream::connect(found.address()).await.map_err(unreachable)?;
+        let mut options = tokio_postgres::Config::new();
+        options.user("postgres").dbname("postgres").application_name("pgstead");
+        let login = timeout(LOGIN_TIME_MAX, options.connect_raw(stream, tokio_postgres::NoTls)).await;
+        let (client, connection) = login
+            .map_err(|_| RemoteError::TooSlow { host: host.clone(), doing: "log in", waited: LOGIN_TIME_MAX })?
+            .map_err(|error| RemoteError::Login {
+                host: host.clone(),
+                code: error.code().cloned(),
+                why: describe(&error),
+            })?;
+        let remote = Self { client, host, driver: tokio::spawn(connection).abort_handle() };
+        remote.rows("prepare the session", SESSION).await?;
+        Ok(remote)
+    }
+
     /// Like [`Self::connect_to_primary`], with `replication=database`. The session takes no statements with parameters.
     pub async fn connect_as_wal_sender(address: &ServerAddress) -> Result<Self, RemoteError> {
         Self::find_primary(Backend::WalSender, address).await

@@ -231,5 +231,6 @@ methods! {
     Lasts catalog_page(database: ref str, after: val u32) -> Done<CatalogPage>;
     Lasts missing_huge_pages() -> Done<Option<MissingHugePages>>;
     Lasts databases_bytes() -> Done<u64>;
+    Lasts allowed_plugins() -> Done<Option<String>>;
     Lasts check_version_fits() -> Result<Vec<String>, (String, InstanceError)>;
 }

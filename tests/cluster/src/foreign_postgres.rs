@@ -19,6 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub struct ForeignPostgres {
     bin: PathBuf,
     place: Place,
+    host: String,
+    port: u16,
     has_own_locales: bool,
 }
 
@@ -62,7 +64,14 @@ impl ForeignPostgres {
 
     /// Reserves a port and a folder. The caller fills [`Self::data`], and then calls [`Self::start_again`].
     pub async fn without_data(bin: &Path) -> anyhow::Result<Self> {
-        let server = Self { bin: bin.to_path_buf(), place: Place::fresh(1)?, has_own_locales: false };
+        Self::on_host(bin, 1, None).await
+    }
+
+    /// The same at the address of node `number`. Servers on several hosts can have the `port` of the first, which reserves it on three.
+    pub async fn on_host(bin: &Path, number: usize, port: Option<u16>) -> anyhow::Result<Self> {
+        let place = Place::fresh(3)?;
+        let (host, port) = (address(number), port.unwrap_or(place.node_port));
+        let server = Self { bin: bin.to_path_buf(), place, host, port, has_own_locales: false };
         let (uid, gid) = command::postgres_user().await?;
         fs::create_dir(server.folder())?;
         chown(server.folder(), Some(uid), Some(gid))?;
@@ -80,10 +89,10 @@ impl ForeignPostgres {
     }
 
     pub fn host(&self) -> String {
-        address(1)
+        self.host.clone()
     }
     pub fn port(&self) -> u16 {
-        self.place.node_port
+        self.port
     }
     /// It belongs to Postgres' OS user, and holds the data directory and the log.
     pub fn folder(&self) -> PathBuf {

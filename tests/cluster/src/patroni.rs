@@ -25,7 +25,8 @@ fn packages() -> anyhow::Result<PathBuf> {
         .context("run scripts/setup.sh patroni")
 }
 
-async fn spawn(server: &ForeignPostgres, line: &str) -> anyhow::Result<Program> {
+/// Runs a command line as the server's OS user, with the server's log.
+pub async fn spawn(server: &ForeignPostgres, line: &str) -> anyhow::Result<Program> {
     let args: Vec<String> = format!("--pdeathsig KILL {line}").split(' ').map(str::to_string).collect();
     spawn_as_postgres(Path::new("setpriv"), &args, &server.folder().join("log")).await.map(Program)
 }

@@ -18,9 +18,9 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BalancerBody {
-    /// 8008 if absent. It must be free on every node and edge.
+    /// 8008 if absent. It must be free on every node and edge. With `host_port`, 0 opens none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 65535)]
+    #[schema(minimum = 0, maximum = 65535)]
     pub health_port: Option<u16>,
     /// The name of the cluster that a health path without a name is about, such as `/primary`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,6 +29,11 @@ pub struct BalancerBody {
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub proxy_from: BTreeSet<Network>,
+    /// A port that leads to the leader of `cluster` on the leader's host, and to a standby on a standby's host. With it, only the hosts
+    /// of that cluster's members open the two ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 65535)]
+    pub host_port: Option<u16>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -39,6 +44,9 @@ pub struct BalancerView {
     pub cluster: Option<String>,
     /// The networks whose connections begin with a PROXY header.
     pub proxy_from: Vec<String>,
+    /// The port that leads to each host's own member of `cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_port: Option<u16>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -50,7 +58,8 @@ pub struct BalancerView {
 async fn show(State(app): State<App>) -> Json<BalancerView> {
     let (observed, record) = (app.observed().await, app.record());
     let Some(balancer) = &record.network.balancer else { return Json(BalancerView::default()) };
-    let mut warnings = gateway_ports::taken(&record, observed.as_ref(), balancer.health_port);
+    let mut warnings =
+        Vec::from_iter(balancer.ports().flat_map(|port| gateway_ports::taken(&record, observed.as_ref(), port)));
     let missing = balancer.cluster.iter().filter(|name| record.cluster_named(name).is_none());
     warnings.extend(missing.map(|name| format!("there is no cluster {name}, so the paths without a name answer 404")));
     let listed = record.host_names().find(|host| host.parse().is_ok_and(|address| balancer.is_proxy(address)));
@@ -61,9 +70,10 @@ async fn show(State(app): State<App>) -> Json<BalancerView> {
         )
     }));
     Json(BalancerView {
-        health_port: Some(balancer.health_port),
+        health_port: Some(balancer.health_port).filter(|port| *port != 0),
         cluster: balancer.cluster.clone(),
         proxy_from: balancer.proxy_from.iter().map(ToString::to_string).collect(),
+        host_port: balancer.host_port,
         warnings,
     })
 }
@@ -73,10 +83,11 @@ async fn show(State(app): State<App>) -> Json<BalancerView> {
     (status = 200, body = BalancerView),
 ))]
 async fn enable(State(app): State<App>, Body(body): Body<BalancerBody>) -> Result<Json<BalancerView>, Problem> {
-    let BalancerBody { health_port, cluster, proxy_from } = body;
-    let balancer = Balancer { health_port: health_port.unwrap_or(HEALTH_PORT_DEFAULT), cluster, proxy_from };
+    let BalancerBody { health_port, cluster, proxy_from, host_port } = body;
+    let balancer = Balancer { health_port: health_port.unwrap_or(HEALTH_PORT_DEFAULT), cluster, proxy_from, host_port };
     balancer.check().map_err(|why| Problem::new(Code::Invalid, why))?;
-    gateway_ports::check_not_dns(&app.record(), app.observed().await.as_ref(), balancer.health_port)?;
+    let observed = app.observed().await;
+    balancer.ports().try_for_each(|port| gateway_ports::check_not_dns(&app.record(), observed.as_ref(), port))?;
     set(app, Some(balancer)).await
 }
 

@@ -21,8 +21,9 @@ pub struct AdoptArgs {
     /// Let this superuser log in to the cluster; may be repeated. It can run programs on the members' hosts
     #[arg(long, value_name = "ROLE")]
     pub allow_superuser: Vec<String>,
-    /// Accept the differences with these names, as --dry-run lists them; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    /// Accept the differences with these names, as --dry-run lists them; may be repeated. archive-backlog skips the wait
+    /// for the archive, and other-host lets --undo begin on a former standby
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = crate::differences::check_name)]
     pub accept: Vec<String>,
     /// Print the spec, what has no counterpart, and every difference and obstacle; change nothing
     #[arg(long)]

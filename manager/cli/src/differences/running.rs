@@ -1,11 +1,11 @@
 //! What a running server says about its settings, its rules for logins and its clients.
 
 use pgstead_types::settings::Settings;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Running {
     /// The settings from files and the command line, with names in lower case.
@@ -21,12 +21,16 @@ pub struct Running {
     pub clients: BTreeSet<Connected>,
     /// The logical slots, and the physical slots of programs that are no standbys.
     pub consumer_slots: BTreeSet<String>,
+    /// The logical slots that have all their WAL.
+    pub logical_slots: BTreeSet<String>,
+    /// Those that the cluster will have too. Postgres does not report this.
+    pub kept_slots: BTreeSet<String>,
     /// The slots that nothing streams from now. Some may belong to standbys.
     pub idle_slots: BTreeSet<String>,
     pub has_tablespaces: bool,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Role {
     /// `None` without a password.
     pub is_md5: Option<bool>,
@@ -34,7 +38,7 @@ pub struct Role {
     pub groups: BTreeSet<String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Line {
     pub number: u32,
@@ -54,7 +58,7 @@ pub struct Line {
     pub needs_certificate: bool,
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Connected {
     pub role: String,
     pub database: String,
@@ -75,6 +79,7 @@ impl Running {
     pub fn add_users_of(&mut self, primary: Self, members: Option<&[&str]>) {
         self.clients.extend(primary.clients);
         self.consumer_slots.extend(primary.consumer_slots);
+        self.logical_slots = primary.logical_slots;
         let Some(members) = members else { return };
         let is_of_member =
             |slot: &String| members.iter().any(|name| name.to_lowercase().replace(['-', '.'], "_") == *slot);

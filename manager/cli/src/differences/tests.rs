@@ -20,7 +20,11 @@ fn line(number: u32, kind: &str, method: &str, more: Value) -> Value {
 
 fn names(before: &Running, settings: Value, clients: &str) -> Vec<String> {
     let found = compare(before, &serde_json::from_value(settings).unwrap(), &toml::from_str(clients).unwrap());
-    found.into_iter().map(|difference| difference.name).collect()
+    found
+        .into_iter()
+        .map(|difference| check_name(&difference.name).unwrap())
+        .filter(|name| name != "certificate")
+        .collect()
 }
 
 const PRIVATE: &str = "allow = [{ from = ['10.0.0.0/8'] }]";
@@ -45,6 +49,9 @@ fn a_setting_that_changes_goes_or_comes_is_named() {
     let after = json!({ "work_mem": "64MB", "lock_timeout": "1s" });
     assert_eq!(names(&before, after, PRIVATE), ["setting:archive_command", "setting:lock_timeout", "setting:work_mem"]);
     assert!(!format!("{:?}", compare(&before, &Settings::new(), &ClientRules::default())).contains("hunter2"));
+    let in_locale =
+        |locale| names(&ordinary(json!({ "settings": { "lc_messages": locale } })), json!({}), PRIVATE).len();
+    assert_eq!(["de_DE.UTF-8", "en_US.UTF-8", "C.UTF-8"].map(in_locale), [1, 0, 0]);
 }
 
 #[test]
@@ -52,7 +59,7 @@ fn a_role_that_needed_a_certificate_and_gets_in_by_password_is_named() {
     let lines = json!([line(1, "hostssl", "cert", json!({ "roles": ["ann"] })), line(2, "hostssl", "md5", json!({}))]);
     let found = compare(&server(lines, json!({})), &Settings::new(), &toml::from_str(PRIVATE).unwrap());
     assert!(
-        matches!(&found[..], [one] if one.name == "method:1" && one.problem.ends_with("concerns ann")),
+        matches!(&found[..], [one, _certificate] if one.name == "method:1" && one.problem.ends_with("concerns ann")),
         "{found:?}"
     );
 }
@@ -82,6 +89,17 @@ fn connected_clients_and_consumers_that_cannot_return_are_named() {
     let clients = json!([client("postgres", Some("10.0.0.1")), client("app", None)]);
     let before = ordinary(json!({ "roles": roles, "clients": clients, "consumer_slots": ["cdc"] }));
     assert_eq!(names(&before, json!({}), PRIVATE), ["postgres", "client:app", "client:postgres", "slot:cdc"]);
+}
+
+#[test]
+fn a_kept_slot_needs_only_another_login_unless_the_running_member_lacks_it() {
+    let before = || ordinary(json!({ "consumer_slots": ["barman", "cdc"], "kept_slots": ["cdc"], "has_tls": true }));
+    assert_eq!(names(&before(), json!({}), PRIVATE), ["consumers", "slot:barman"]);
+    let after = ordinary(json!({ "settings": { "port": "6402", "pgstead.generation": "3", "work_mem": "1MB" } }));
+    let found = compare_running(before(), after, None, &toml::from_str(PRIVATE).unwrap());
+    let found = Vec::from_iter(found.iter().map(|difference| difference.name.as_str()));
+    assert_eq!(found, ["setting:work_mem", "certificate", "slot:barman", "slot:cdc"]);
+    assert!(["slots:cdc", "slot", "Archive", ""].iter().all(|name| check_name(name).is_err()));
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub(super) fn carried(settings: &Settings, all: &Settings, notes: &mut Notes) ->
             (_, Err(error)) => format!("left out: {error}"),
             ("wal_keep_size" | "wal_keep_segments", _) => "left out, because slots keep the members' WAL".to_string(),
             (other, Ok(())) if is_of_host(other) && !has("archive_command archive_timeout", other) => {
-                "left out, because it describes the old host or its replication; set it again if you need it"
+                "left out, because it describes the old host or its replication; --set overrides that where pgstead allows it"
                     .to_string()
             }
             (_, Ok(())) => {

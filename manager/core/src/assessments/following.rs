@@ -90,7 +90,7 @@ pub fn following_end(
     }
     let (wal, position) = (&head.seen.wal, head.seen.wal.end);
     let last_timeline = last_timeline.max(head.standby.expects.unwrap_or_default());
-    let mut end = FollowingEnd { position, holders: [].into(), rebuild: [].into(), last_timeline };
+    let mut end = FollowingEnd { position, holders: [].into(), rebuild: [].into(), last_timeline, preferred: None };
     for member in cluster.members.values().filter(|member| member.id != head.member.id) {
         match Replaying::of(cluster, observed, policy, member.id) {
             // Reports differ in age, so a member that streams from the head can seem to be ahead of it.

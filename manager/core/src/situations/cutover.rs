@@ -143,6 +143,7 @@ impl<'a> Cutover<'a> {
         let last_timeline = source.last_timeline().max(promotion.source_reached.timeline);
         let ready = self.head().zip(following_end(self.cluster, self.observed, self.policy, last_timeline));
         let (head, mut end) = ready.ok_or("the head is not running")?;
+        end.preferred = promotion.preferred;
         let seal = match find_seal(head, promotion, asked_at, source) {
             Ok(seal) => Some(seal),
             Err(why) if !promotion.accepts_data_loss => return Err(why),

@@ -50,7 +50,12 @@ async fn visit(record: &Record, import: &Import, host: &HostPort) -> Visit {
     let work = async {
         let server = Remote::connect(&import.address, host).await?;
         let identifier = server.value("identify it", "SELECT system_identifier FROM pg_control_system()").await?;
-        if identifier.as_ref() != Some(&import.system_identifier) {
+        // After an adoption, the old address leads to the cluster itself. A member's `cluster_name` is its incarnation.
+        let name = server.value("identify it", "SHOW cluster_name").await?;
+        let mut members = record.clusters.get(&import.cluster).into_iter().flat_map(|held| held.members.values());
+        if identifier.as_ref() != Some(&import.system_identifier)
+            || members.any(|it| Some(it.current().to_string()) == name)
+        {
             return Ok(());
         }
         primary = (!server.is_in_recovery().await?).then(|| host.clone());

@@ -2,9 +2,8 @@
 
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::leader_changes::AskedBy;
-use crate::admin_requests::minor_upgrade::hosts::Question;
 use crate::admin_requests::move_members::new_members;
-use crate::admin_requests::node_backend::{NodeBackend, internal, node_of};
+use crate::admin_requests::node_backend::{NodeBackend, internal};
 use crate::tasks;
 use futures::future::BoxFuture;
 use pgstead_api::Backend;
@@ -46,10 +45,7 @@ async fn answer(node: &NodeBackend, kind: ChoreKind, job: Job) -> Result<Answer,
             add_extra(node, &node.cluster(cluster)?, revision, early_for, to).await?;
         }
         Job::Fork { cluster, member, name, purpose } => fork(node, cluster, member, name, purpose).await?,
-        Job::CheckFork { fork, member } => {
-            let host = node_of(&node.cluster(fork)?, member)?;
-            return node.ask_host(host, Question::Check(member)).await.map(Answer::Warnings);
-        }
+        Job::CheckFork { fork, member } => return node.check_rehearsal(fork, member).await.map(Answer::Warnings),
         Job::AskSource(cluster) => return Ok(Answer::Source(node.observe_source(&cluster).await)),
         Job::BeginDrill { cluster, repository } => {
             let asked =

@@ -6,7 +6,7 @@ use super::ledger::lock;
 use super::sample_query::{SampleError, SampleSession};
 use crate::routing_table::{Cluster, Target};
 use pgstead_types::trust::cluster::TrustStage;
-use pgstead_types::{MemberId, Tick};
+use pgstead_types::{Lsn, MemberId, Tick};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,19 +23,19 @@ const WAITING_MAX: usize = 256;
 struct Question {
     cluster: Arc<Cluster>,
     target: Target,
-    answer: oneshot::Sender<bool>,
+    answer: oneshot::Sender<Option<Lsn>>,
 }
 
 #[derive(Default)]
 pub struct RoleChecks(Mutex<BTreeMap<MemberId, mpsc::Sender<Question>>>);
 
 impl RoleChecks {
-    /// Whether the member answers in time, as a primary if the target leads, and else as a standby.
-    pub async fn confirms(&self, cluster: Arc<Cluster>, target: Target) -> bool {
+    /// The WAL that the member has flushed as a primary if the target leads, and else replayed as a standby.
+    /// `None` if it does not answer in time, or in the other role.
+    pub async fn confirm(&self, cluster: Arc<Cluster>, target: Target) -> Option<Lsn> {
         let (answer, answered) = oneshot::channel();
-        let is_asked =
-            self.queue_of(target.member.endpoint.member).try_send(Question { cluster, target, answer }).is_ok();
-        is_asked && answered.await.unwrap_or(false)
+        self.queue_of(target.member.endpoint.member).try_send(Question { cluster, target, answer }).ok()?;
+        answered.await.ok()?
     }
 
     fn queue_of(&self, member: MemberId) -> mpsc::Sender<Question> {
@@ -52,21 +52,22 @@ impl RoleChecks {
 }
 
 async fn answer_all(mut questions: mpsc::Receiver<Question>) {
-    let (mut session, mut last) = (None, None::<(Tick, bool, bool)>);
+    let (mut session, mut last) = (None, None::<(Tick, bool, Option<Lsn>)>);
     while let Ok(Some(Question { cluster, target, answer })) =
         tokio::time::timeout(SESSION_KEPT, questions.recv()).await
     {
         let leads = target.leads.is_some();
-        let is_confirmed = match last {
-            Some((at, led, was_confirmed)) if led == leads && Tick::now().since(at) < ANSWER_KEPT => was_confirmed,
+        let position = match last {
+            Some((at, led, position)) if led == leads && Tick::now().since(at) < ANSWER_KEPT => position,
             _ => {
                 let asked = tokio::time::timeout(ANSWER_TIMEOUT, ask(&mut session, &cluster, &target)).await;
-                let is_confirmed = matches!(asked, Ok(Ok(true)));
-                last = Some((Tick::now(), leads, is_confirmed));
-                is_confirmed
+                let role = asked.ok().and_then(Result::ok);
+                let position = role.filter(|(is_primary, _)| *is_primary == leads).map(|(_, position)| position);
+                last = Some((Tick::now(), leads, position));
+                position
             }
         };
-        let _ = answer.send(is_confirmed);
+        let _ = answer.send(position);
     }
     drop(questions);
     if let Some(session) = session {
@@ -75,21 +76,20 @@ async fn answer_all(mut questions: mpsc::Receiver<Question>) {
 }
 
 /// `kept` is empty while a statement runs, so a session that is given up in the middle of an answer is never used again.
-async fn ask(kept: &mut Option<SampleSession>, cluster: &Cluster, target: &Target) -> Result<bool, SampleError> {
-    let leads = target.leads.is_some();
+async fn ask(kept: &mut Option<SampleSession>, cluster: &Cluster, target: &Target) -> Result<(bool, Lsn), SampleError> {
     // The member may have restarted since the last question.
     if let Some(mut session) = kept.take()
-        && let Ok(is_primary) = session.is_primary().await
+        && let Ok(role) = session.role().await
     {
         *kept = Some(session);
-        return Ok(is_primary == leads);
+        return Ok(role);
     }
     let signer = cluster.signer_from(TrustStage::BothTrusted).ok_or(SampleError::Lost)?;
     let mut session = SampleSession::open(&target.member, signer).await?;
-    let is_primary = session.is_primary().await?;
+    let role = session.role().await?;
     match session.check_free_slots().await {
         Ok(()) => *kept = Some(session),
         Err(_) => session.close().await,
     }
-    Ok(is_primary == leads)
+    Ok(role)
 }

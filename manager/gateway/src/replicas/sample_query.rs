@@ -18,6 +18,8 @@ const LEADER_QUERY: &str = "SELECT concat_ws(' ', left(pg_walfile_name(pg_curren
 /// It returns no row on a primary. The timeline needs the role `pg_read_all_stats`.
 const STANDBY_QUERY: &str = "SELECT concat_ws(' ', pg_last_wal_replay_lsn(), \
     (SELECT received_tli FROM pg_stat_get_wal_receiver() WHERE status = 'streaming')) WHERE pg_is_in_recovery()";
+const ROLE_QUERY: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN 'standby ' || pg_last_wal_replay_lsn() \
+    ELSE 'primary ' || pg_current_wal_flush_lsn() END";
 /// The connection slots that are free for roles other than superusers.
 const FREE_SLOTS_QUERY: &str = "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int \
     - count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'";
@@ -71,8 +73,11 @@ impl SampleSession {
         parse_standby(&self.query(STANDBY_QUERY).await?).ok_or(SampleError::Unexpected)
     }
 
-    pub async fn is_primary(&mut self) -> Result<bool, SampleError> {
-        Ok(self.query("SELECT pg_is_in_recovery()").await? == "f")
+    /// Whether the member is a primary, and the end of the WAL that it has flushed or replayed.
+    pub async fn role(&mut self) -> Result<(bool, Lsn), SampleError> {
+        let row = self.query(ROLE_QUERY).await?;
+        let parsed = row.split_once(' ').and_then(|(role, lsn)| Some((role == "primary", lsn.parse().ok()?)));
+        parsed.ok_or(SampleError::Unexpected)
     }
 
     /// The gateway's role may use the slots that are reserved for repairs of members. This session lasts, so it must not take the last ones.

@@ -39,8 +39,8 @@ impl NetworkSettings {
         self.mesh.as_ref().and_then(|mesh| mesh.nodes.get(&node)).is_some_and(|node| node.offer.endpoint.is_none())
     }
 
-    pub fn health_port(&self) -> Option<u16> {
-        self.balancer.as_ref().map(|balancer| balancer.health_port)
+    pub fn balancer_ports(&self) -> impl Iterator<Item = u16> + use<> {
+        self.balancer.as_ref().map(Balancer::ports).into_iter().flatten()
     }
 
     pub fn is_unused(&self) -> bool {

@@ -5,6 +5,7 @@ use crate::atomic_files::{self, Survives};
 use crate::instance::data_directory::mark_complete;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
+use crate::instance::slots::logical::copy_tracking::{note_adopted_slots, slots_on_disk};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
@@ -28,6 +29,10 @@ impl Instance {
         if expected.is_some_and(|expected| expected != system_identifier) {
             let why = format!("{} has the system identifier {system_identifier}, another cluster's", handed.display());
             return Err(InstanceError::ForeignData { why });
+        }
+        // Only the old primary's directory comes with slots.
+        if !slots_on_disk(&of_it).map_err(InstanceError::file("inspect the slots in", &handed))?.is_empty() {
+            note_adopted_slots(&config).await?;
         }
         let identity =
             DataIdentity { incarnation: config.incarnation, system_identifier, postgres_major: config.major };

@@ -47,7 +47,7 @@ impl Instance {
         write_upstream_certificates(&self.config(), source)?;
         remove_upstream_certificates(&self.config(), Some(source.of.epoch))?;
         // Reset the copies of logical slots before the new upstream's WAL arrives, because that WAL may remove catalog rows that they need.
-        self.note_follows(source.of).await?;
+        self.note_follows(source.of, follow.from_head).await?;
         if let Some(start) = start
             && let Err(error) = self.install_timeline_start(start).await
         {

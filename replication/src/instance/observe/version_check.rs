@@ -41,6 +41,12 @@ impl Instance {
         Ok(warnings)
     }
 
+    /// The value of `output_plugin_libraries`. `None` if the running version allows every plugin.
+    pub async fn allowed_plugins(&self) -> Result<Option<String>, InstanceError> {
+        let query = format!("SELECT current_setting('{}', true)", pgstead_types::slots::ALLOWED_PLUGINS);
+        Sql::connect(&self.config()).await?.value("read the allowed plugins", &query).await
+    }
+
     async fn check_version_in(&self, database: &str) -> Result<Vec<String>, InstanceError> {
         let sql = Sql::try_connect_to(&self.config(), database).await?;
         for load in sql.values_within("list the libraries", LIBRARIES, TIME_MAX).await?.into_iter().flatten() {

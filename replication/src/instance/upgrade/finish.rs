@@ -129,8 +129,10 @@ async fn create_slot(config: &InstanceConfig, slot: &CarriedSlot) -> Result<(), 
     );
     let created = Session::open(config, &slot.database).await?.attempt("create a logical slot", &statement).await?;
     let refused = |why| {
-        let remedy =
-            format!("install the plugin {} for Postgres {} on every node of the cluster", slot.plugin, config.major);
+        let remedy = format!(
+            "install the plugin {} for Postgres {} on every node of the cluster, and list it in output_plugin_libraries",
+            slot.plugin, config.major
+        );
         Obstacle::new(format!("the logical slot {} cannot be created: {why}", slot.name), remedy).into()
     };
     created.map(drop).map_err(refused)

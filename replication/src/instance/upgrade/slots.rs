@@ -14,6 +14,7 @@ use crate::instance::slots::logical::copy_tracking::slots_on_disk;
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_types::report::ClientAccess;
+use pgstead_types::slots::{ALLOWED_PLUGINS, allows_plugin};
 pub use pgstead_types::upgrades::CarriedSlot;
 use pgstead_types::{Lsn, Tick};
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ use std::time::Duration;
 const DOING: &str = "wait for the consumers of logical slots";
 const LOGICAL: &str = "FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary";
 const NOTE: &str = "drained-slots.json";
+const DESCRIBE_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
 struct Drained {
@@ -40,7 +42,7 @@ struct Mark {
 }
 
 impl Instance {
-    /// Lists the obstacles that only the leader can see: logical slots without a consumer, or without their plugin in the new version.
+    /// Lists the obstacles that only the leader can see: logical slots without a consumer, or whose plugin the new version lacks or refuses.
     pub async fn leader_obstacles(&self, new: &NewVersion) -> Result<Vec<Obstacle>, UpgradeError> {
         let (config, doing) = (self.config(), "list the logical slots");
         let session = Session::shared(&config).await?;
@@ -50,14 +52,23 @@ impl Instance {
              {LOGICAL} AND NOT active LIMIT {LISTED_MAX}"
         );
         let mut obstacles = session.rows(doing, &unused).await?;
-        for plugin in session.run(doing, &format!("SELECT DISTINCT plugin {LOGICAL} AND plugin <> 'pgoutput'")).await? {
-            let programs = config.of_version(new).programs();
+        let programs = config.of_version(new).programs();
+        for plugin in session.run(doing, &format!("SELECT DISTINCT plugin {LOGICAL}")).await? {
             let libraries = programs.query(Program::PgConfig, "--pkglibdir").await.map_err(InstanceError::from)?;
-            if !pgstead_nofollow::exists(
-                programs.on_host(Path::new(libraries.trim())).join(&plugin).with_extension("so"),
-            ) {
+            let library = programs.on_host(Path::new(libraries.trim())).join(&plugin).with_extension("so");
+            let run = programs.command(Program::Postgres, ["--describe-config".to_string()]);
+            let described = run.deadline(DESCRIBE_TIME_MAX).output().await.map_err(InstanceError::from)?.stdout;
+            // The fifth column is the default.
+            let built_in = described.lines().find(|line| line.starts_with(ALLOWED_PLUGINS));
+            let asked = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case(ALLOWED_PLUGINS));
+            let allowed = asked.map(|(_, list)| list.as_str()).or_else(|| built_in?.split('\t').nth(4));
+            if !pgstead_nofollow::exists(library) {
                 let problem = format!("a logical slot uses the plugin {plugin}, which Postgres {} lacks", new.major);
                 obstacles.push(Obstacle::new(problem, "install it on every node of the cluster, or drop the slot"));
+            } else if allowed.is_some_and(|list| !allows_plugin(list, &plugin)) {
+                let problem = format!("a logical slot uses the plugin {plugin}, which {ALLOWED_PLUGINS} does not list");
+                let remedy = "add it to that setting, after a minor upgrade if the present version lacks the setting";
+                obstacles.push(Obstacle::new(problem, remedy));
             }
         }
         Ok(obstacles)

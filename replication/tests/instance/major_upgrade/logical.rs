@@ -96,6 +96,27 @@ async fn slots_and_subscriptions_continue_on_a_newer_postgres() {
     upgrade_in_a_chain("15.18", "17.10").await;
 }
 
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_plugin_that_the_new_version_does_not_allow_is_an_obstacle() {
+        let cluster = Cluster::new();
+        let leader = on_version(cluster.member(1).await, "15.18");
+        cluster.begin(&leader, &[], 0).await;
+        let session = leader.login_locally("app").await;
+        // The second name finds the same file, but the default of `output_plugin_libraries` does not list it.
+        for (slot, plugin, is_refused) in [("listed", "test_decoding", false), ("unlisted", "test_decoding.so", true)] {
+            session
+                .batch_execute(&format!("SELECT pg_create_logical_replication_slot('{slot}', '{plugin}')"))
+                .await
+                .unwrap();
+            let obstacles = format!("{:?}", leader.instance.leader_obstacles(&pinned("18.6")).await.unwrap());
+            assert_eq!(obstacles.contains("output_plugin_libraries does not list"), is_refused, "{obstacles}");
+        }
+    }
+}
+
 mod long {
     #[tokio::test]
     #[ignore = "needs Postgres 18"]

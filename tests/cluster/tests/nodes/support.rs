@@ -7,6 +7,7 @@ use pgstead_api::view::{ClusterView, FindingView, Health, Phase};
 use pgstead_cluster_tests::{Lab, Load, Place, Setup, Target, Testbed, Writers, check, until};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Epoch, Tick};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -344,5 +345,15 @@ mod quick {
         assert_eq!(config("[gateway]", "@global"), Some(format!("{LONG_TIMERS}[gateway]")));
         assert_eq!(config(REAL_TIMERS, ALONE).as_deref(), Some(REAL_TIMERS));
         assert_eq!((config(REAL_TIMERS, "@global"), config(LONG_LEASE, "@global")), (None, None));
+    }
+}
+
+/// Draws numbers from a seed.
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.0 = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.0);
+        self.0 % bound
     }
 }

@@ -96,7 +96,8 @@ impl Requests<'_> {
         }
         if cluster.following.is_some() && !record.promotions.contains_key(&cluster.id) {
             let (source_reached, expires) = (Default::default(), at.plus(FAR_AHEAD));
-            let promotion = Promotion { operation, source_reached, accepts_data_loss: false, expires };
+            let preferred = cluster.members.keys().next_back().copied().filter(|_| takes_back);
+            let promotion = Promotion { operation, source_reached, accepts_data_loss: false, expires, preferred };
             let change = SourceChange::RequestPromotion { promotion, limits: Default::default() };
             all.push(Command::Source { at, cluster: cluster.id, change });
         }

@@ -26,6 +26,7 @@ fn stopped() -> World {
 
 fn requested_at(lsn: u64) -> Promotion {
     Promotion {
+        preferred: None,
         operation: OPERATION,
         source_reached: at(2, lsn),
         accepts_data_loss: false,

@@ -105,6 +105,7 @@ impl Site {
             .report("a", |report| (report.cluster, report.revision, report.following) = (id, revision, Some(seen)));
         let World { record: cluster, observed, policy, .. } = &self.world;
         let promotion = Promotion {
+            preferred: None,
             operation: OPERATION,
             source_reached: Position::default(),
             accepts_data_loss,

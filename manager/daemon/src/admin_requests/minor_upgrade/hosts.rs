@@ -1,13 +1,14 @@
 //! A host's part in minor upgrades: it keeps copies of Postgres, lists them, and checks the fork of a rehearsal.
 
-use crate::admin_requests::node_backend::{NodeBackend, earlier_version, internal};
+use crate::admin_requests::node_backend::{NodeBackend, earlier_version, internal, node_of};
 use crate::error_chain::chain;
 use crate::network::calls::{Call, FOR_OPERATOR};
 use crate::tasks;
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::slots::{ALLOWED_PLUGINS, allows_plugin};
 use pgstead_types::upgrades::UpgradeStage;
-use pgstead_types::{MemberId, NodeId};
+use pgstead_types::{ClusterId, MemberId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -24,6 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 pub enum Question {
     Versions { major: u16 },
     Check(MemberId),
+    AllowedPlugins(MemberId),
 }
 
 /// Whether an import or a major upgrade still needs the disk. The copy of an installation takes a thousand syncs, so it comes afterwards.
@@ -42,11 +44,41 @@ impl NodeBackend {
         pgstead_types::json::from_value(&answer).map_err(internal)
     }
 
+    /// Checks the fork of a rehearsal, and returns warnings. A fork has no slots, so the plugins are those of its source.
+    pub(crate) async fn check_rehearsal(&self, fork: ClusterId, member: MemberId) -> Result<Vec<String>, Rejected> {
+        let host = node_of(&self.cluster(fork)?, member)?;
+        let mut warnings: Vec<String> = self.ask_host(host, Question::Check(member)).await?;
+        let (record, view) = (self.consensus.record(), self.controller.view().ok_or(Rejected::NotController)?);
+        let rehearses = |it: &&ClusterRecord| it.planned.minor.running().is_some_and(|upgrade| upgrade.fork == fork);
+        let source = record.clusters.values().find(rehearses);
+        let seen = source.and_then(ClusterRecord::leader).and_then(|leader| {
+            let reports = &view.observed.nodes.get(&leader.node)?.report.members;
+            reports.iter().find(|report| report.member == leader.id)?.slots.as_ref()
+        });
+        let plugins =
+            BTreeSet::from_iter(seen.iter().flat_map(|seen| &seen.slots).filter_map(|slot| slot.plugin.clone()));
+        if !plugins.is_empty()
+            && let Some(list) = self.ask_host::<Option<String>>(host, Question::AllowedPlugins(member)).await?
+        {
+            let refused = Vec::from_iter(plugins.into_iter().filter(|plugin| !allows_plugin(&list, plugin))).join(", ");
+            warnings.extend((!refused.is_empty()).then(|| {
+                format!(
+                    "this version refuses the consumers of slots with the plugin {refused}. When all members run it, set \
+                     {ALLOWED_PLUGINS} to \"{list}, {refused}\""
+                )
+            }));
+        }
+        Ok(warnings)
+    }
+
     pub async fn answer_minor(&self, question: Question) -> Result<Value, String> {
         match question {
             Question::Versions { major } => {
                 let kept = self.kept_postgres.clone();
                 tasks::spawn_blocking(move || json!(kept.versions(major))).await.map_err(|error| chain(&error))
+            }
+            Question::AllowedPlugins(member) => {
+                self.instances.get(member)?.allowed_plugins().await.map(|list| json!(list)).map_err(|why| chain(&why))
             }
             Question::Check(member) => match self.instances.get(member)?.check_version_fits().await {
                 Ok(warnings) => Ok(json!(warnings)),

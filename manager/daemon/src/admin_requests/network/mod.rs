@@ -23,8 +23,12 @@ impl NetworkService for NodeBackend {
         if matches!(change, NetworkChange::LimitKeepers { .. }) {
             self.check_format(FLEET, "a limit of keepers")?;
         }
-        if matches!(change, NetworkChange::SetBalancer { balancer: Some(_) }) {
+        if let NetworkChange::SetBalancer { balancer: Some(balancer) } = &change {
             self.check_gateways_know(OPERATOR, "support for balancers")?;
+            if balancer.host_port.is_some() {
+                self.ensure_format(pgstead_types::record::SITES, "a host port").await?;
+                self.check_gateways_know(pgstead_types::record::SITES, "a host port")?;
+            }
         }
         self.propose(Command::Network { at: WallTime::now(), change }).await
     }

@@ -8,7 +8,7 @@ use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{AdoptionBody, GivenBackView, ImportBody, ImportObstacleView, ImportService, ImportView};
 use pgstead_core::{PlacementRequest, replayed_by};
 use pgstead_types::record::{
-    CANCELLED, ClusterChange, ClusterRecord, Command, Deleted, HandoverStep, OPERATOR, SourceChange,
+    CANCELLED, ClusterChange, ClusterRecord, Command, Deleted, HandoverStep, SITES, SourceChange,
 };
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, NodeId, OperationId, Tick, WallTime};
@@ -56,9 +56,9 @@ impl NodeBackend {
         self.change(cluster.id, Some(cluster.revision), change).await
     }
 
-    /// A daemon of an earlier build would copy the data instead of waiting for the directory.
+    /// A daemon of an earlier build would copy the data instead of waiting for the directory, or would lose its slots.
     async fn adopting_node(&self, asked: &AdoptionBody) -> Result<NodeId, Rejected> {
-        self.ensure_format(OPERATOR, "an adoption").await?;
+        self.ensure_format(SITES, "an adoption").await?;
         let found = self.consensus.record().node_named(&asked.node).map(|node| node.id);
         found.ok_or_else(|| Rejected::NotFound { what: "node", id: asked.node.clone() })
     }

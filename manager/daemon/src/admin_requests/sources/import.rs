@@ -1,9 +1,11 @@
 //! Checks and begins a physical import. The source is changed only after every check has passed.
 
+use super::running::{describe, future_settings};
 use crate::admin_requests::node_backend::{NodeBackend, earlier_version};
 use crate::member::settings_check::{CHECK_SOURCE, SourceQuestion, SourceVerdict};
 use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{ImportBody, ImportObstacleView, ImportService, ImportView};
+use pgstead_cli::adoption::compare;
 use pgstead_core::{ImportPlan, plan_import};
 use pgstead_replication::import::{drop_roles, ensure_roles, read_facts};
 use pgstead_replication::remote::{Remote, RemoteError};
@@ -125,6 +127,13 @@ impl NodeBackend {
             plan_first_member(&mut plan, &facts);
         }
         let new = self.place_import(&mut plan, &facts, &import, adopting).await?;
+        // An adoption compares on each host. An import only reports, because its source stays as it is until the promotion.
+        if let Some(new) = new.as_ref().filter(|_| adopting.is_none()) {
+            let before = describe(&primary).await.map_err(unusable)?;
+            let found = compare(&before, &future_settings(&new.spec), &new.spec.clients);
+            plan.notes
+                .extend(found.iter().map(|one| format!("difference {}: {} ({})", one.name, one.problem, one.remedy)));
+        }
         import.cluster = new.as_ref().map_or(import.cluster, |new| new.id);
         Ok(Examined { facts, plan, import, new })
     }
@@ -242,7 +251,7 @@ impl NodeBackend {
 fn plan_first_member(plan: &mut ImportPlan, facts: &SourceFacts) {
     plan.spec = with_members(plan.spec.clone(), 1);
     plan.notes.retain(|note| {
-        !["Patroni drops", "pg_hba.conf", "the source has no data checksums"]
+        !["Patroni drops", "pg_hba.conf", "the source has no data checksums", "these logical slots"]
             .iter()
             .any(|of_copy| note.starts_with(of_copy))
     });

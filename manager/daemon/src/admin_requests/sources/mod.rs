@@ -4,6 +4,7 @@ mod adoption;
 mod import;
 pub mod promote;
 mod repository_state;
+pub mod running;
 mod source_state;
 
 use super::node_backend::NodeBackend;

@@ -8,7 +8,7 @@ use pgstead_api::imports::{ImportService, PromoteBody};
 use pgstead_core::{Cutover, Observed, SourceSeen, obstacles_since_import};
 use pgstead_replication::import::{has_standby_signal, read_facts};
 use pgstead_replication::remote::Remote;
-use pgstead_types::record::{ClusterRecord, Import, Promotion, SourceChange};
+use pgstead_types::record::{ClusterRecord, Import, Promotion, SITES, SourceChange};
 use pgstead_types::{ClusterId, OperationId, WallTime, software};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,11 +60,15 @@ impl NodeBackend {
         }
         let raised = cluster.limits_to_raise(&limits).into_iter();
         warnings.extend(raised.map(|(name, value)| format!("the spec now has {name} = {value}, as the source has")));
+        // The old primary's directory joins last. It has the logical slots, and its host has the clients.
+        let is_adoption = asked.source_stopped_at.is_some() && record.has_format(SITES);
+        let newest = cluster.members.values().max_by_key(|member| (member.name.len(), &member.name));
         let promotion = Promotion {
             operation: earlier.map_or_else(|| OperationId::from_uuid(Uuid::now_v7()), |earlier| earlier.operation),
             source_reached: source.primary_position().or(asked.source_stopped_at).unwrap_or_default(),
             accepts_data_loss: asked.accept_data_loss,
             expires: WallTime::now().plus(REQUEST_LIFETIME),
+            preferred: newest.filter(|_| is_adoption).map(|member| member.id),
         };
         self.change_source(id, SourceChange::RequestPromotion { promotion, limits }).await?;
         Ok((promotion.operation, warnings))

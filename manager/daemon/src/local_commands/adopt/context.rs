@@ -9,7 +9,7 @@ use crate::host::files::{self, DirectoryLock, Layout};
 use pgstead_api::client::Client;
 use pgstead_api::imports::AdoptionBody;
 use pgstead_api::view::{ClusterView, MemberState, MemberView};
-use pgstead_cli::adoption::AdoptArgs;
+use pgstead_cli::adoption::{AdoptArgs, Running};
 use pgstead_cli::{Exit, Failure, Screen};
 use pgstead_replication::RunAs;
 use pgstead_replication::tablespaces::Tablespace;
@@ -44,6 +44,34 @@ pub struct Note {
     pub slot: String,
     /// The slot with which a plain standby streamed.
     pub own_slot: Option<String>,
+    /// The directory that `pg_wal` links to.
+    pub linked_wal: Option<PathBuf>,
+    /// Set for the primary.
+    pub before: Option<Before>,
+}
+
+/// The old primary, as it was examined before its stop.
+#[derive(Serialize, Deserialize)]
+pub struct Before {
+    pub running: Running,
+    /// The names of the differences that the operator has accepted.
+    pub accepted: BTreeSet<String>,
+    pub ports: Option<OldPorts>,
+}
+
+/// The ports that every old host has.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct OldPorts {
+    pub postgres: u16,
+    /// That of Patroni's REST API.
+    pub checks: Option<u16>,
+}
+
+impl std::fmt::Display for OldPorts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "port {} leads to each host's own member", self.postgres)?;
+        self.checks.map_or(Ok(()), |port| write!(f, ", and port {port} answers Patroni's health checks"))
+    }
 }
 
 pub struct Adoption<'a> {

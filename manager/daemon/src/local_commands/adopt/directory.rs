@@ -2,9 +2,11 @@
 //!
 //! A file takes the directory's place in the same instant. Patroni would clone into a missing directory, and does nothing with a file.
 
+use super::linked_wal;
 use pgstead_nofollow as fs;
 use pgstead_replication::proc;
 use pgstead_types::{Lsn, Position, Timeline};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -13,6 +15,8 @@ use std::path::{Path, PathBuf};
 const HELD: &str = "data";
 /// The folder in there with the server's configuration files.
 const FILES: &str = "files";
+/// The folder in there with the copy of a linked `pg_wal`.
+const WAL: &str = "wal";
 /// The only files at the top of a data directory that belong to the data.
 const DATA_FILES: [&str; 3] = ["PG_VERSION", "backup_label", "tablespace_map"];
 
@@ -61,10 +65,11 @@ pub fn is_same_mount(one: &Path, other: &Path) -> bool {
     fs::rename(one.join(&name), other.join(&name)).is_err_and(|error| error.kind() != ErrorKind::CrossesDevices)
 }
 
-/// The links by which parts of the data lie elsewhere, apart from tablespaces.
+/// The links by which parts of the data lie elsewhere, apart from tablespaces and the WAL.
 pub fn links_to_data(data: &Path) -> io::Result<Vec<PathBuf>> {
     let is_of_postgres = |name: &str| {
-        matches!(name, "base" | "global") || (name.starts_with("pg_") && !name.contains('.') && name != "pg_log")
+        matches!(name, "base" | "global")
+            || (name.starts_with("pg_") && !name.contains('.') && !matches!(name, "pg_log" | "pg_wal"))
     };
     let mut links = Vec::new();
     for (directory, is_all_data) in [(data.to_path_buf(), false), (data.join("base"), true)] {
@@ -114,10 +119,7 @@ impl Place {
         if self.held().is_some() {
             return Err(io::Error::other(format!("{} holds another data directory", self.beside.display())));
         }
-        for folder in [self.beside.clone(), self.beside.join(FILES)] {
-            allow(ErrorKind::AlreadyExists, fs::create_dir(&folder))?;
-            fs::open_dir(&folder)?.set_permissions(fs::Permissions::from_mode(0o700))?;
-        }
+        self.ensure_beside()?;
         let stand_in = self.beside.join(HELD);
         allow(ErrorKind::NotFound, fs::remove_file(&stand_in))?;
         fs::write(&stand_in, text)?;
@@ -128,13 +130,52 @@ impl Place {
         self.swap()
     }
 
+    fn ensure_beside(&self) -> io::Result<()> {
+        for folder in [self.beside.clone(), self.beside.join(FILES)] {
+            allow(ErrorKind::AlreadyExists, fs::create_dir(&folder))?;
+            fs::open_dir(&folder)?.set_permissions(fs::Permissions::from_mode(0o700))?;
+        }
+        Ok(())
+    }
+
+    /// The directory that `pg_wal` links to. It is an error if that cannot be copied.
+    pub fn linked_wal(&self) -> io::Result<Option<PathBuf>> {
+        linked_wal::examine(&self.path, &self.beside.join(WAL))
+    }
+
+    /// Copies a linked `pg_wal` beside the directory, while its server may run.
+    pub fn prepare_wal(&self, linked: &Path) -> io::Result<()> {
+        self.ensure_beside()?;
+        // The copy may have filled the server's disk.
+        linked_wal::copy(linked, &self.beside.join(WAL), owner_of(&self.path)?)
+            .inspect_err(|_| drop(self.clear_beside()))
+    }
+
+    /// Completes that copy, and puts it in place of the held directory's link.
+    pub fn take_wal_in(&self, linked: &Path) -> io::Result<()> {
+        let (held, copy) = (self.beside.join(HELD), self.beside.join(WAL));
+        if !is_directory(&held.join("pg_wal")) {
+            linked_wal::copy(linked, &copy, owner_of(&held)?)?;
+            fs::exchange(&copy, held.join("pg_wal"))?;
+        }
+        sync([held.as_path(), self.beside.as_path()])?;
+        allow(ErrorKind::NotFound, fs::remove_file(copy))
+    }
+
+    /// Removes what an adoption has left beside a directory that is in its place, but no configuration files and no data.
+    pub fn clear_beside(&self) -> io::Result<()> {
+        let has_files = fs::read_dir(self.beside.join(FILES)).is_ok_and(|mut files| files.next().is_some());
+        let left = if has_files || self.held().is_some() { self.beside.join(WAL) } else { self.beside.clone() };
+        allow(ErrorKind::NotFound, fs::remove_dir_all(left))
+    }
+
     fn swap(&self) -> io::Result<()> {
         fs::exchange(&self.path, self.beside.join(HELD))?;
         sync([self.beside.as_path(), self.parent()])
     }
 
-    /// Moves the held directory to `target`. Its configuration and keys stay here, and its replication slots are dropped.
-    pub fn hand_over(&self, target: &Path) -> io::Result<()> {
+    /// Moves the held directory to `target`. Its configuration and keys stay here, and only the `kept` replication slots go with it.
+    pub fn hand_over(&self, target: &Path, kept: &BTreeSet<String>) -> io::Result<()> {
         let (held, files) = (self.beside.join(HELD), self.beside.join(FILES));
         for entry in fs::read_dir(&held)?.collect::<io::Result<Vec<_>>>()? {
             let name = entry.file_name();
@@ -142,7 +183,7 @@ impl Place {
                 fs::rename(entry.path(), files.join(name))?;
             }
         }
-        drop_slots(&held)?;
+        drop_slots(&held, kept)?;
         sync([held.as_path(), files.as_path()])?;
         fs::rename(&held, target)?;
         sync([target.parent().unwrap_or(target), self.beside.as_path()])
@@ -186,12 +227,13 @@ impl Place {
     }
 }
 
-/// No consumer would come for these slots, so they would keep all WAL.
-pub fn drop_slots(data: &Path) -> io::Result<()> {
+/// No consumer would come for the other slots, so they would keep all WAL.
+pub fn drop_slots(data: &Path, kept: &BTreeSet<String>) -> io::Result<()> {
     let slots = data.join("pg_replslot");
     fs::read_dir(&slots)?
         .collect::<io::Result<Vec<_>>>()?
         .iter()
+        .filter(|slot| !kept.contains(&*slot.file_name().to_string_lossy()))
         .try_for_each(|slot| fs::remove_dir_all(slot.path()))?;
     sync([slots.as_path()])
 }
@@ -220,21 +262,22 @@ mod tests {
     fn a_directory_goes_to_a_volume_and_back_and_its_place_is_never_empty() {
         let folder = tempfile::tempdir().unwrap();
         let (place, volume) = (Place::new(folder.path().join("main")), folder.path().join("adopted"));
-        for directory in ["base", "pg_replslot/old"] {
+        for directory in ["base", "pg_replslot/old", "pg_replslot/cdc"] {
             std::fs::create_dir_all(place.path.join(directory)).unwrap();
         }
         for file in ["PG_VERSION", "postgresql.auto.conf"] {
             std::fs::write(place.path.join(file), "own").unwrap();
         }
-        for link in ["server.key", "pg_log", "pg_wal"] {
+        for link in ["server.key", "pg_log", "pg_wal", "pg_xact"] {
             std::os::unix::fs::symlink("elsewhere", place.path.join(link)).unwrap();
         }
-        assert_eq!(links_to_data(&place.path).unwrap(), [place.path.join("pg_wal")]);
+        assert_eq!(links_to_data(&place.path).unwrap(), [place.path.join("pg_xact")]);
         assert!(is_same_mount(&place.path, folder.path()) && !is_same_mount(&place.path, Path::new("/dev")));
 
         place.fence("adopted").unwrap();
         assert!(place.path.is_file() && place.fence("again").is_err());
-        place.hand_over(&volume).unwrap();
+        place.hand_over(&volume, &["cdc".to_string()].into()).unwrap();
+        assert!(volume.join("pg_replslot/cdc").exists());
         assert_eq!(std::fs::read_dir(&volume).unwrap().count(), 3, "only the data");
         assert!(place.path.is_file() && place.held().is_none() && !volume.join("pg_replslot/old").exists());
 

@@ -30,6 +30,7 @@ impl Adoption<'_> {
             Some(view) => self.stop_cluster(view, screen).await?,
             None => None,
         };
+        self.close_old_ports().await?;
         if let Some(data) = &in_volume {
             let is_down = async || match directory::runs(data).map_err(cannot("look for processes in", data))? {
                 true => Err(refused("this host's daemon has not stopped Postgres yet")),
@@ -44,7 +45,7 @@ impl Adoption<'_> {
             self.check_has_every_commit(&held, sealed_at).await?;
             if note.is_handed_over {
                 tablespaces::unfold(&held, &note.tablespaces).map_err(cannot("move the tablespaces out of", &held))?;
-                directory::drop_slots(&held).map_err(cannot("drop the slots in", &held))?;
+                directory::drop_slots(&held, &Default::default()).map_err(cannot("drop the slots in", &held))?;
             }
             self.place.restore_files().map_err(cannot("restore the configuration in", &held))?;
             self.place.put_back().map_err(cannot("put back", &self.place.path))?;
@@ -55,6 +56,7 @@ impl Adoption<'_> {
                 "this host has no data to give back; remove the file {path}, and copy the old primary"
             )));
         }
+        self.place.clear_beside().map_err(cannot("clean up beside", &self.place.path))?;
         self.announce(false)?;
         self.start_old_server(note, screen).await
     }

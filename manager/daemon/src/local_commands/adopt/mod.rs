@@ -4,7 +4,10 @@
 mod context;
 mod directory;
 mod give_back;
+mod linked_wal;
+mod old_ports;
 mod old_servers;
+mod outcome;
 mod patroni;
 mod survey;
 mod take_over;
@@ -15,7 +18,7 @@ use context::{Adoption, cannot, refused};
 use directory::Place;
 use patroni::Patroni;
 use pgstead_api::client::{Client, Profile};
-use pgstead_cli::adoption::{AdoptArgs, import_plan};
+use pgstead_cli::adoption::{AdoptArgs, Difference, import_plan};
 use pgstead_cli::{Failure, GlobalArgs, Screen};
 use serde_json::json;
 use std::process::ExitCode;
@@ -113,23 +116,38 @@ async fn adopt(adoption: &Adoption<'_>, screen: &mut Screen<'_>) -> Result<(), F
             links.display()
         ))?;
     }
-    screen.show(&json!({ "adopted": place.path, "takes_writes": note.moves_writes }), |_, _| match note.moves_writes {
-        true => {
-            format!("cluster {name} takes writes, and the adoption is complete. Next: run ANALYZE, and turn on backups")
+    let mut surprises = Vec::new();
+    if let Some(before) = note.before.take() {
+        match adoption.find_surprises(before, screen).await {
+            Ok(found) if found.is_empty() => {
+                screen.note("compared with the old primary again: only the accepted differences")?
+            }
+            Ok(found) => surprises = found,
+            Err(why) => {
+                screen.warn(&format!("the cluster is not compared again: {}; repeat the command", why.message))?
+            }
         }
+    }
+    for Difference { name, problem, remedy } in &surprises {
+        screen.warn(&format!("difference {name}, found after the cutover: {problem} ({remedy})"))?;
+    }
+    let shown = json!({ "adopted": place.path, "takes_writes": note.moves_writes, "differences": surprises });
+    screen.show(&shown, |_, _| match note.moves_writes {
+        true => format!("cluster {name} takes writes, and the adoption is complete. Next: turn on backups"),
         false => format!("{path} is adopted, and follows the old primary as a member of {name}"),
     })
 }
 
 fn show_plan(survey: &Survey, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let Survey { translation, plan, differences, archive_command, .. } = survey;
+    let Survey { translation, plan, differences, running, .. } = survey;
     let (spec, lacking) = (&translation.spec_toml, &translation.without_counterpart);
     let role = if survey.is_primary { "primary" } else { "standby" };
     let shown = json!({ "role": role, "spec_toml": spec, "without_counterpart": lacking, "plan": plan, "differences": differences });
     screen.show(&shown, |_, width| {
         let lacking: String = lacking.iter().map(|text| format!("no counterpart: {text}\n")).collect();
         // Whoever runs this command can read the server's configuration anyway.
-        let archives = archive_command.iter().map(|command| format!("its archive_command is {command:?}\n"));
+        let archives =
+            running.archive_command().into_iter().map(|command| format!("its archive_command is {command:?}\n"));
         let archives: String = archives.collect();
         format!("{}\n\n{lacking}this host has a {role}\n{archives}{}", spec.trim_end(), import_plan(plan, width))
     })?;

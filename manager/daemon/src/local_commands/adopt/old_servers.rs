@@ -2,7 +2,6 @@
 
 use pgstead_cli::adoption::Running;
 use pgstead_cli::{Exit, Failure};
-use pgstead_replication::import::SETTINGS;
 use pgstead_replication::remote::{Remote, RemoteError, quote_identifier, quote_literal};
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::{Lsn, Position, Timeline};
@@ -26,11 +25,7 @@ pub async fn value(server: &Remote, query: &str) -> Result<String, Failure> {
 }
 
 pub async fn describe(server: &Remote) -> Result<Running, Failure> {
-    let answer = value(server, &include_str!("running.sql").replace(":settings", SETTINGS)).await?;
-    // The error's text could have a setting's value.
-    serde_json::from_str(&answer).map_err(|why| {
-        Failure::failed(format!("{} describes itself in an unknown form, at byte {}", server.host(), why.column()))
-    })
+    crate::admin_requests::sources::running::describe(server).await.map_err(unusable)
 }
 
 /// The number of WAL segments that wait for `archive_command`.
@@ -129,9 +124,15 @@ pub async fn ensure_slot(primary: &Remote, slot: &str) -> Result<(), Failure> {
     }
 }
 
-/// Gives `REPLICATION` back to those of the roles that still exist. The commit waits for no standby, because none can stream yet.
+/// Gives `REPLICATION` back to those of the roles that still exist, and locks pgstead's only role with a password. The commit waits for no standby, because none can stream yet.
 pub async fn allow_replication(primary: &Remote, roles: &BTreeSet<String>) -> Result<(), Failure> {
     value(primary, "SET synchronous_commit = local").await?;
+    if !value(primary, "SELECT rolname FROM pg_roles WHERE rolname = 'pgstead_consumer' AND rolcanlogin")
+        .await?
+        .is_empty()
+    {
+        value(primary, "ALTER ROLE pgstead_consumer NOLOGIN PASSWORD NULL").await?;
+    }
     let lacking =
         primary.values(DOING, "SELECT rolname FROM pg_roles WHERE NOT rolreplication").await.map_err(unusable)?;
     for role in lacking.iter().filter(|role| roles.contains(*role)) {

@@ -1,9 +1,10 @@
 //! Examines this host's server before anything changes: its directory, its place in the old cluster, and the spec that it amounts to.
 
-use super::context::{Adoption, cannot, follows, refused, state_of};
+use super::context::{Adoption, OldPorts, cannot, follows, refused, state_of};
 use super::directory::{self, Control};
 use super::old_servers::{self, Standbys, unusable};
 use super::patroni::{Member, dynamic_configuration};
+use crate::admin_requests::sources::running::future_settings;
 use crate::host::pool_config::PoolDriver;
 use pgstead_api::HIDDEN;
 use pgstead_api::imports::{ImportObstacleView, ImportView};
@@ -11,7 +12,6 @@ use pgstead_api::view::{ClusterView, DataState, MemberState, MemberView};
 use pgstead_cli::adoption::{Difference, Host, Inputs, Running, Translation, compare, read_hba, translate};
 use pgstead_cli::{Failure, Screen};
 use pgstead_replication::import::read_facts;
-use pgstead_replication::instance::SAFE_SETTINGS;
 use pgstead_replication::remote::Remote;
 use pgstead_replication::tablespaces;
 use pgstead_types::majors;
@@ -39,8 +39,10 @@ pub struct Survey {
     pub own_slot: Option<String>,
     /// Those that are not accepted are obstacles too.
     pub differences: Vec<Difference>,
-    /// The one that this host's server has in force.
-    pub archive_command: Option<String>,
+    /// This host's server, with the clients and the slots of the primary.
+    pub running: Running,
+    /// `None` if the gateways cannot take them.
+    pub old_ports: Option<OldPorts>,
 }
 
 #[derive(Default)]
@@ -82,32 +84,45 @@ impl Adoption<'_> {
         let server = own.as_ref().unwrap_or(&primary);
         // The plan says why a server that is too old, or a login that is no superuser, gives no facts.
         let has_facts = !facts.system_identifier.is_empty();
-        let running = if has_facts { old_servers::describe(server).await? } else { Running::default() };
+        let mut running = if has_facts { old_servers::describe(server).await? } else { Running::default() };
         let translation = self.translate(server, own.is_some(), &facts, &running).await?;
         let spec = self.args.spec(translation.spec.clone(), screen.input)?;
         let mut plan = self.client.check_adoption(&self.body(&spec, false)).await?;
         let (mut obstacles, mut own_slot, mut differences) = (Obstacles::default(), None, Vec::new());
-        let archive_command = running.archive_command().map(str::to_string);
+        let mut old_ports = None;
         let (mut accepted, member_names) =
             (self.args.accept.clone(), Vec::from_iter(members.iter().map(|member| member.member.as_str())));
         if has_facts {
             let cluster = self.cluster().await?;
             let recorded = cluster.as_ref().map_or(&plan.spec, |view| &view.spec);
-            let mut running = running;
             running.add_users_of(
                 old_servers::describe(&primary).await?,
                 cluster.is_none().then_some(member_names.as_slice()),
             );
-            let settings = self.future_settings(recorded, &spec);
+            let settings = self.settings_of_member(recorded, &spec);
+            if recorded.logical_replication {
+                running.kept_slots.clone_from(&running.logical_slots);
+            }
             differences = compare(&running, &settings, &recorded.clients);
+            old_ports = self.plan_old_ports(&running, &mut differences).await?;
+            plan.notes.extend(old_ports.map(|ports| format!("after the last step, {ports}")));
             // `--set` names its setting too. On a later host it has no effect.
             let set = self.args.create.keys.set.iter().map(|(name, value)| (name.to_ascii_lowercase(), value));
             let effective = set.filter(|(name, value)| settings.get(name) == Some(*value));
             accepted.extend(effective.map(|(name, _)| format!("setting:{name}")));
-            if archive_command.is_some() && old_servers::archive_backlog(&primary).await? != "0" {
+            if running.archive_command().is_some() && old_servers::archive_backlog(&primary).await? != "0" {
                 plan.notes.push("WAL waits for archive_command; the writes move only after it is archived".to_string());
             }
             self.check_directory(&plan.spec, &facts, &mut obstacles)?;
+            match self.place.linked_wal() {
+                Ok(linked) => plan.notes.extend(linked.map(|directory| {
+                    format!("the WAL is copied into the data directory, and {} is no longer used", directory.display())
+                })),
+                Err(why) => obstacles.add(
+                    format!("pg_wal is a symbolic link, and its WAL cannot be copied into the data directory: {why}"),
+                    format!("correct that, {IMPORT}"),
+                ),
+            }
             self.check_cluster(cluster.as_ref(), is_primary, &mut obstacles);
             self.check_hosts(&facts, &members, &mut obstacles);
             match &own {
@@ -133,15 +148,27 @@ impl Adoption<'_> {
             }
         }
         plan.obstacles.extend(obstacles.0);
-        Ok(Survey { primary, is_primary, runs, facts, translation, spec, plan, own_slot, differences, archive_command })
+        Ok(Survey {
+            primary,
+            is_primary,
+            runs,
+            facts,
+            translation,
+            spec,
+            plan,
+            own_slot,
+            differences,
+            running,
+            old_ports,
+        })
     }
 
     /// The settings of this host's future member. `recorded` is the spec as the API shows it, and `own` as this command has made it.
-    fn future_settings(&self, recorded: &ClusterSpec, own: &ClusterSpec) -> Settings {
+    fn settings_of_member(&self, recorded: &ClusterSpec, own: &ClusterSpec) -> Settings {
         let rule = own.hosts.get(&self.node.name).or(recorded.hosts.get(&self.node.name));
         let of_host = rule.map(|rule| rule.settings.clone()).unwrap_or_default();
-        let mut settings = Settings::from(SAFE_SETTINGS.map(|(name, value)| (name.to_string(), value.to_string())));
-        for (name, value) in recorded.effective_settings().into_iter().chain(of_host) {
+        let mut settings = Settings::new();
+        for (name, value) in future_settings(recorded).into_iter().chain(of_host) {
             // The API hides secrets. The first host has taken them from the same primary as this command.
             let value = if value == HIDDEN { own.setting(&name).map_or(value, str::to_string) } else { value };
             settings.insert(name.to_ascii_lowercase(), value);

@@ -2,7 +2,7 @@
 //!
 //! The promotion is requested only after the primary's directory has left its place, so nothing can start it beside the new leader.
 
-use super::context::{Adoption, Note, cannot, follows, refused, state_of, within};
+use super::context::{Adoption, Before, Note, cannot, follows, refused, state_of, within};
 use super::directory::{self, Control};
 use super::old_servers;
 use super::survey::{Survey, refuse_obstacles};
@@ -17,9 +17,10 @@ use pgstead_replication::{proc, tablespaces};
 use pgstead_types::source_facts::HostState;
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{FindingCode, Position, Tick};
+use std::path::PathBuf;
 use std::time::Duration;
 
-/// After this long without a leader, the old primary's directory joins first. It has all WAL, which the head may lack.
+/// After this long, the cluster is promoted without the old primary's member, unless commits need it.
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(15);
 
 /// A consumer has this long to fetch the last WAL, while no server takes writes.
@@ -27,7 +28,8 @@ const CONSUMER_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Adoption<'_> {
     /// Runs the steps up to the one that takes the directory from its place.
-    pub async fn begin(&self, survey: Survey, screen: &mut Screen<'_>) -> Result<Note, Failure> {
+    pub async fn begin(&self, mut survey: Survey, screen: &mut Screen<'_>) -> Result<Note, Failure> {
+        let data = &self.place.path;
         let mut note = Note {
             cluster: self.cluster().await?.map(|view| view.id),
             data_dir: self.place.path.clone(),
@@ -36,11 +38,21 @@ impl Adoption<'_> {
             replication_roles: survey.facts.replication_roles.clone(),
             slot: survey.plan.slot.clone(),
             own_slot: survey.own_slot.clone().or(self.note()?.and_then(|earlier| earlier.own_slot)),
+            linked_wal: self.place.linked_wal().map_err(cannot("find the WAL of", data))?,
             ..Note::default()
         };
         self.save(&note)?;
+        if let Some(linked) = &note.linked_wal {
+            screen.note(&format!("copying the WAL from {}", linked.display()))?;
+            self.place.prepare_wal(linked).map_err(cannot("copy the WAL from", linked))?;
+        }
         match survey.is_primary {
-            true => self.stop_primary(&survey, &mut note, screen).await?,
+            true => {
+                let accepted = survey.differences.iter().map(|difference| difference.name.clone()).collect();
+                note.before =
+                    Some(Before { running: std::mem::take(&mut survey.running), accepted, ports: survey.old_ports });
+                self.stop_primary(&survey, &mut note, screen).await?;
+            }
             false => self.stop_standby(&survey, &mut note, screen).await?,
         }
         self.fence()?;
@@ -94,8 +106,14 @@ impl Adoption<'_> {
         within(PROMOTION_PATIENCE, screen, is_free)
             .await
             .map_err(|failure| Failure { exit: Exit::Refused, ..failure })?;
-        if self.joins_first(note).await? {
-            self.join(&survey.spec, note, screen).await?;
+        // This member is to lead. It has the logical slots, a warm cache, and the address that clients use.
+        self.join(&survey.spec, note, screen).await?;
+        self.await_volume(screen).await?;
+        if let Some(linked) = &note.linked_wal {
+            self.place.prepare_wal(linked).map_err(cannot("copy the WAL from", linked))?;
+        }
+        if let Some(before) = note.before.as_mut().filter(|_| survey.plan.spec.logical_replication) {
+            before.running.kept_slots = old_servers::describe(primary).await?.logical_slots;
         }
         note.moves_writes = true;
         self.save(note)?;
@@ -207,11 +225,19 @@ impl Adoption<'_> {
         }
     }
 
-    /// Whether the first leader needs the old primary as a standby, so that no commit is ever on fewer disks than the spec asks for.
-    async fn joins_first(&self, note: &Note) -> Result<bool, Failure> {
-        let Some(view) = self.cluster().await? else { return Ok(true) };
+    /// Whether commits need the old primary's member, so that none is ever on fewer disks than the spec asks for.
+    async fn is_member_needed(&self, note: &Note) -> Result<bool, Failure> {
+        let view = self.client.cluster(self.name).await?;
         let needed = if view.spec.durability == Durability::Asynchronous { 0 } else { note.sync_replicas.unwrap_or(1) };
-        Ok(self.own_member(&view).is_some() || view.members.len() <= usize::from(needed))
+        Ok(view.members.len() <= usize::from(needed) + 1)
+    }
+
+    async fn await_volume(&self, screen: &mut Screen<'_>) -> Result<PathBuf, Failure> {
+        let has_volume = async || {
+            let volume = self.cluster().await?.and_then(|view| self.volume(&view));
+            volume.ok_or_else(|| refused("this host's daemon has not created the member's volume"))
+        };
+        self.until(screen, has_volume).await
     }
 
     async fn run_stop_command(&self, runs: bool) -> Result<(), Failure> {
@@ -262,34 +288,41 @@ impl Adoption<'_> {
         if note.is_handed_over && !self.is_announced() && self.place.held().is_none() {
             return self.release_old_cluster(note, screen).await;
         }
-        if note.moves_writes && !self.until(screen, async || self.joins_first(note).await).await? {
-            // A failure only changes the order. The same wait follows below.
-            let _ = within(PROMOTION_PATIENCE, screen, async || self.promote(stopped_at).await).await;
-            pass_named("adopt:promoted");
-        }
         if let Some(held) = self.place.held() {
             let (hosts, sync_replicas) = (note.hosts.clone(), note.sync_replicas.filter(|needed| *needed > 0));
             let members = sync_replicas.map_or(3, |needed| needed.saturating_add(1));
             self.join(&ClusterSpec { hosts, sync_replicas, members, ..ClusterSpec::named(self.name) }, note, screen)
                 .await?;
-            let has_volume = async || {
-                let volume = self.cluster().await?.and_then(|view| self.volume(&view));
-                volume.ok_or_else(|| refused("this host's daemon has not created the member's volume"))
-            };
-            let volume = self.until(screen, has_volume).await?;
+            let volume = self.await_volume(screen).await?;
             if !note.is_handed_over {
                 note.tablespaces = tablespaces::linked(&held).map_err(cannot("list the tablespaces of", &held))?;
                 note.is_handed_over = true;
                 self.save(note)?;
             }
             tablespaces::fold(&held, &note.tablespaces).map_err(cannot("move the tablespaces into", &held))?;
-            self.place.hand_over(&volume.join(HANDED_OVER)).map_err(cannot("move", &held))?;
+            if let Some(linked) = &note.linked_wal {
+                self.place.take_wal_in(linked).map_err(cannot("copy the WAL from", linked))?;
+            }
+            let kept = note.before.as_ref().map(|before| before.running.kept_slots.clone()).unwrap_or_default();
+            self.place.hand_over(&volume.join(HANDED_OVER), &kept).map_err(cannot("move", &held))?;
             pass_named("adopt:handed_over");
         }
         if note.moves_writes {
             // A member that does not run at the promotion would be copied. Without a source, it may not stream.
-            self.until(screen, async || self.check_member(false).await).await?;
+            let runs = async || self.check_member(false).await;
+            if let Err(why) = within(PROMOTION_PATIENCE, screen, runs).await {
+                match self.until(screen, async || self.is_member_needed(note).await).await? {
+                    true => self.until(screen, runs).await?,
+                    false => {
+                        screen.warn(&format!("another member will lead, without logical slots: {}", why.message))?
+                    }
+                }
+            }
             self.until(screen, async || self.promote(stopped_at).await).await?;
+            pass_named("adopt:promoted");
+            if let Some(ports) = note.before.as_ref().and_then(|before| before.ports) {
+                self.open_old_ports(ports, screen).await?;
+            }
         }
         self.until(screen, async || self.check_member(true).await).await?;
         self.announce(false)?;

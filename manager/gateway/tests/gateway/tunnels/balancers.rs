@@ -38,7 +38,7 @@ async fn a_health_check_follows_the_members_also_without_the_daemon() {
         .await;
     let answer = exchange(&address, b"GET /app/writes HTTP/1.0\r\n\r\n").await;
     assert!(answer.ends_with("this gateway serves writes\n"), "{answer}");
-    expect(&address, &[("/shop/writes", "404"), ("/app/other", "404"), ("/replica?lag=1", "404")]).await;
+    expect(&address, &[("/shop/writes", "404"), ("/app/other", "404"), ("/replica?lag=1x", "404")]).await;
     let mut edge = start_gateway(&pair, EDGE).await;
     expect(&at(EDGE, &address), &[("/app/writes", "200"), ("/app/primary", "503")]).await;
     edge.daemon = None;
@@ -74,13 +74,45 @@ async fn a_health_check_follows_the_members_also_without_the_daemon() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_host_port_and_patronis_checks_concern_this_hosts_member() {
+    let (mut pair, health_port, host_port) = (start_pair().await, free_port(), free_port());
+    let (checks, clients) = (format!("127.0.0.1:{health_port}"), format!("127.0.0.1:{host_port}"));
+    let (leader, standby) = (pair.leader.endpoint().member, pair.standby.endpoint().member);
+    change(&mut pair.world, |routes| {
+        let balancer =
+            Balancer { health_port, cluster: Some("app".into()), host_port: Some(host_port), ..Balancer::default() };
+        routes.network.directory.settings.balancer = Some(balancer);
+    })
+    .await;
+    for address in [&checks, &clients] {
+        assert!(
+            TcpStream::connect(address).await.is_err(),
+            "a host without a member leaves {address} to other servers"
+        );
+    }
+    change(&mut pair.world, |routes| listed(routes).members = [(leader, id(B)), (standby, id(A))].into()).await;
+    expect(&checks, &[("/primary", "200"), ("/replica?lag=1.5GB", "503"), ("/read-only?lag=0", "200")]).await;
+    assert_eq!(pair.raw_at(&clients, "").await.value("select pg_is_in_recovery()").await, "f");
+
+    change(&mut pair.world, |routes| listed(routes).members = [(leader, id(A)), (standby, id(B))].into()).await;
+    assert_eq!(pair.raw_at(&clients, "").await.value("select pg_is_in_recovery()").await, "t");
+    pair.standby.sql("select pg_wal_replay_pause()").await;
+    pair.leader.sql("create table filled as select generate_series(1, 50000)").await;
+    let wanted = [("/replica?lag=1MB", "503"), ("/replica?lag=100MB", "200"), ("/async", "200"), ("/primary", "503")];
+    expect(&checks, &wanted).await;
+    pair.standby.sql("select pg_wal_replay_resume()").await;
+    expect(&checks, &[("/replica?lag=1048576", "200")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_listed_address_may_send_a_header_and_it_must() {
     let (mut pair, health_port) = (start_pair().await, free_port());
     let (address, header) = (pair.world.read_write(), "PROXY TCP4 192.0.2.7 127.0.0.1 40000 5432\r\n");
     assert!(exchange(&address, &header.as_bytes()[..4]).await.contains("takes no PROXY header from this address"));
     change(&mut pair.world, |routes| {
         let proxy_from = ["127.0.0.1".parse().unwrap()].into();
-        routes.network.directory.settings.balancer = Some(Balancer { health_port, cluster: None, proxy_from });
+        routes.network.directory.settings.balancer =
+            Some(Balancer { health_port, cluster: None, proxy_from, host_port: None });
     })
     .await;
     let said = pair.world.psql(&format!("{} user=app", pair.world.conninfo(&address)), "select 1").await;

@@ -109,4 +109,7 @@ pub struct FollowingEnd {
     pub rebuild: BTreeSet<MemberId>,
     /// The highest timeline that the source is known to have assigned.
     pub last_timeline: Timeline,
+    /// The member that should lead in place of the head, if it has as much WAL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preferred: Option<MemberId>,
 }

@@ -33,4 +33,7 @@ pub struct Promotion {
     pub accepts_data_loss: bool,
     /// The request fails if the source still takes writes then. Otherwise a forgotten request would fire at a later restart.
     pub expires: WallTime,
+    /// In an adoption, the member with the old primary's data directory. It needs the format [`crate::record::SITES`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preferred: Option<crate::ids::MemberId>,
 }

@@ -33,15 +33,26 @@ fn pending() -> Record {
     let new = Box::new(fork_of(&record).0);
     apply(&mut record, SourceChange::BeginImport { new, import: Box::new(import(TWIN)) }).unwrap();
     record.clusters.get_mut(&TWIN).unwrap().system_identifier = Some("7".into());
-    let promotion =
-        Promotion { operation: OPERATION, source_reached: at(100), accepts_data_loss: false, expires: WallTime(1) };
+    let promotion = Promotion {
+        operation: OPERATION,
+        source_reached: at(100),
+        accepts_data_loss: false,
+        expires: WallTime(1),
+        preferred: None,
+    };
     let limits = [("max_connections".to_string(), 300), ("max_worker_processes".to_string(), 4)].into();
     apply(&mut record, SourceChange::RequestPromotion { promotion, limits }).unwrap();
     record
 }
 
 fn promote(record: &mut Record, seal: Option<Position>) -> Result<(), Refusal> {
-    let end = FollowingEnd { position: at(900), holders: [].into(), rebuild: [].into(), last_timeline: Timeline(5) };
+    let end = FollowingEnd {
+        position: at(900),
+        holders: [].into(),
+        rebuild: [].into(),
+        last_timeline: Timeline(5),
+        preferred: None,
+    };
     let revision = record.clusters[&TWIN].revision;
     apply(record, SourceChange::Promote { revision, end, seal })
 }

@@ -185,7 +185,8 @@ impl ClusterRecord {
             target: None,
         }];
         self.last_timeline = self.last_timeline.max(end.last_timeline).max(end.position.timeline);
-        self.open_election(self.epoch.next(), EpochReason::FollowingEnded, Some(head.member), outcome);
+        let preferred = end.preferred.filter(|id| end.holders.iter().any(|holder| holder.member == *id));
+        self.open_election(self.epoch.next(), EpochReason::FollowingEnded, preferred.or(Some(head.member)), outcome);
         Ok(())
     }
 }

@@ -38,6 +38,11 @@ impl Command {
                 (SITES, "a node with an address for clients, or with another processor than x86_64")
             }
             Self::UpdateNode { node, .. } if !node.labels.is_empty() => (OPERATOR, "a node with labels"),
+            Self::Network { change: NetworkChange::SetBalancer { balancer: Some(balancer) }, .. }
+                if balancer.host_port.is_some() =>
+            {
+                (SITES, "a host port")
+            }
             Self::Network { change: NetworkChange::SetBalancer { .. }, .. } => (OPERATOR, "support for balancers"),
             Self::Project {
                 change: ProjectChange::Create { quotas, .. } | ProjectChange::SetQuotas { quotas, .. },

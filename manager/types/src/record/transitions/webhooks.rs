@@ -44,7 +44,7 @@ impl Record {
         let single: BTreeSet<u16> = daemons
             .chain(self.witness.iter().map(|witness| witness.port))
             .chain(network.shared_port)
-            .chain(network.health_port())
+            .chain(network.balancer_ports())
             .chain(network.replays.values().map(|replay| replay.port))
             .collect();
         let clusters = self.port_ranges().into_iter().map(|range| range.ports());

@@ -50,11 +50,14 @@ fn found(config: &InstanceConfig) -> io::Result<TrackedCopies> {
 impl Instance {
     /// Records that this member starts to follow the upstream `of`. It will replay that leader's removal of catalog rows, so its copies of
     /// logical slots stop being ready for a failover unless the upstream is unchanged. Slots that users create on it later are not tracked.
-    pub(crate) async fn note_follows(&self, of: Upstream) -> Result<(), InstanceError> {
+    pub(crate) async fn note_follows(&self, of: Upstream, is_head: bool) -> Result<(), InstanceError> {
         if !self.applied().copies_logical_slots(self.config().major) {
             return Ok(());
         }
         let _noting = self.copies.lock().await;
+        if is_head && read_tracked_copies(&self.config())?.is_some_and(|note| note.is_adopted) {
+            return Ok(());
+        }
         self.note_under(of).await.map(drop)
     }
 
@@ -208,10 +211,19 @@ pub(crate) fn read_tracked_copies(config: &InstanceConfig) -> Result<Option<Trac
 /// from its time as leader.
 pub(crate) fn tracked_copies_under(config: &InstanceConfig, of: Upstream) -> Result<TrackedCopies, InstanceError> {
     let known = match read_tracked_copies(config)? {
-        Some(known) => known,
-        None => found(config).map_err(InstanceError::file("inspect the slots in", &config.data_dir))?,
+        Some(known) if !known.is_adopted => known,
+        _ => found(config).map_err(InstanceError::file("inspect the slots in", &config.data_dir))?,
     };
     Ok(known.under(of))
+}
+
+/// Records that the logical slots in an adopted directory are originals. Later versions of Postgres invalidate outdated slots themselves.
+pub(crate) async fn note_adopted_slots(config: &InstanceConfig) -> Result<(), InstanceError> {
+    if pgstead_types::majors::SLOT_SYNC.is_in(config.major) {
+        return Ok(());
+    }
+    write_tracked_copies(config, TrackedCopies { is_adopted: true, ..TrackedCopies::found(config.incarnation, []) })
+        .await
 }
 
 async fn write_tracked_copies(config: &InstanceConfig, note: TrackedCopies) -> Result<(), InstanceError> {

@@ -23,6 +23,10 @@ pub struct TrackedCopies {
     #[serde(default)]
     pub stream: Option<String>,
     pub copies: BTreeMap<String, Readiness>,
+    /// The member has the directory of an adopted primary, and has followed only a head since. That head has no further WAL, so the slots
+    /// are still the originals.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_adopted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -153,7 +157,13 @@ impl TrackedCopies {
     /// and as not ready for a failover.
     pub fn found(life: Incarnation, names: impl IntoIterator<Item = String>) -> Self {
         let left = Readiness { left: true, ..Readiness::default() };
-        Self { life, of: None, stream: None, copies: names.into_iter().map(|name| (name, left)).collect() }
+        Self {
+            life,
+            of: None,
+            stream: None,
+            copies: names.into_iter().map(|name| (name, left)).collect(),
+            is_adopted: false,
+        }
     }
     /// Marks all copies of logical slots as not ready for a failover if the standby's upstream, now `of`, has changed since they were
     /// checked.
@@ -163,7 +173,7 @@ impl TrackedCopies {
         }
         let unknown = |readiness: Readiness| Readiness { left: readiness.left, ..Readiness::default() };
         let copies = self.copies.into_iter().map(|(name, readiness)| (name, unknown(readiness))).collect();
-        Self { life: self.life, of: Some(of), stream: None, copies }
+        Self { life: self.life, of: Some(of), stream: None, copies, is_adopted: false }
     }
     /// Marks all copies of logical slots as not ready for a failover if the member's WAL sender on the leader has changed. The LSNs up to
     /// which they were decoded stay valid.
@@ -291,7 +301,7 @@ mod tests {
         let life = Incarnation { member: MemberId::from_u128(2), number: 1 };
         let of = Some(Upstream::of(MemberId::from_u128(1), Epoch(1)));
         let copies = [("warehouse".to_string(), readiness)].into();
-        TrackedCopies { life, of, stream: Some("12 1".to_string()), copies }
+        TrackedCopies { life, of, stream: Some("12 1".to_string()), copies, is_adopted: false }
     }
 
     const READY: Readiness = Readiness { ready: true, left: false, passes: Some(Lsn(0)), read: Some(Lsn(100)) };

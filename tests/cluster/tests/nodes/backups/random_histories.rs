@@ -3,9 +3,8 @@
 //!
 //! `HISTORY_SEED` chooses another sequence, and `HISTORY_ROUNDS` makes it longer.
 
-use crate::support::{Bed, LATER, newer_postgres};
+use crate::support::{Bed, LATER, Random, newer_postgres};
 use anyhow::{Context, ensure};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 const SETUP: &str = "create table if not exists h (id int primary key, v int, pad text); create index if not exists by_v on h (v); \
     create index if not exists by_pad on h using hash (pad); create table if not exists small (id int)";
@@ -24,15 +23,6 @@ const CHANGES: [&[&str]; 7] = [
 /// Computes checksums of the test tables, by reading the heap and by reading two indexes.
 const STATE: &str = "set enable_seqscan = off; select concat_ws(' ', (select sum(hashtext(h::text)) from h), (select sum(id) from small), \
     (select sum(v) from h where v >= 0), (select count(*) from generate_series(1, 9000, 7) n where exists (select from h where pad = md5(n::text) offset 0)))";
-
-pub(super) struct Random(pub u64);
-
-impl Random {
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.0);
-        self.0 % bound
-    }
-}
 
 struct Sample {
     position: String,

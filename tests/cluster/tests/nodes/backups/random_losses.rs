@@ -4,7 +4,7 @@
 //!
 //! `HISTORY_SEED` chooses another sequence, and `HISTORY_ROUNDS` makes it longer.
 
-use super::random_histories::Random;
+use crate::support::Random;
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_api::view::DataLossView;

@@ -2,7 +2,7 @@
 
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
-use pgstead_cluster_tests::fixtures::{Contents, awkward};
+use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
 use pgstead_cluster_tests::{Setup, postgres_bin, run};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -61,7 +61,7 @@ fn replace_server(bed: &Bed, node: usize, bin: &Path, program: &[u8]) -> anyhow:
     Ok(fs::rename(bin.join("postgres.new"), bin.join("postgres"))?)
 }
 
-/// The same program with another version number of the same length.
+/// The same program with another text of the same length, such as its version number.
 fn renumbered(mut program: Vec<u8>, old: &str, new: &str) -> Vec<u8> {
     for at in 0..program.len() - old.len() {
         if program[at] == old.as_bytes()[0] && program[at..].starts_with(old.as_bytes()) {
@@ -124,9 +124,43 @@ async fn a_version_that_does_not_start_is_taken_back_and_a_good_one_can_be_undon
     before.ensure_kept(&contents(&bed).await?)
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rehearsal_warns_of_a_plugin_that_the_new_version_refuses() -> anyhow::Result<()> {
+    let mut bed = Bed::prepared(Setup { nodes: 1, ..Setup::default() }).await?;
+    let (system, into) = (Pinned::V15_EARLIER.bin()?, installed(&bed, 1));
+    run(Path::new("cp"), &["-R", &system.join("..").to_string_lossy(), &into.to_string_lossy()], &[])
+        .await?
+        .output()?;
+    let config = bed.node(1).config();
+    fs::write(&config, format!("postgres_bin = [{:?}]\n{}", into.join("bin"), fs::read_to_string(&config)?))?;
+    bed.found_and_join().await?;
+    bed.wait_reachable(1).await?;
+    bed.run_command("cluster create app --members 1 --logical-replication").await?;
+    let create = "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')";
+    bed.superuser("app", "app").await?.batch_execute(create).await?;
+    let is_reported = async || match bed.run_command("cluster show app").await {
+        Ok(shown) if shown.contains("cdc") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for("the slot is reported", LATER, is_reported).await?;
+
+    // A setting with an empty default and a name of the same length becomes the list of plugins.
+    let newer = renumbered(fs::read(system.join("postgres"))?, Pinned::V15_EARLIER.0, "15.99");
+    // The program has the path of its installation, which includes the version.
+    let newer = renumbered(newer, "/15.99", &format!("/{}", Pinned::V15_EARLIER.0));
+    replace_server(
+        &bed,
+        1,
+        Path::new("bin"),
+        &renumbered(newer, "archive_cleanup_command", "output_plugin_libraries"),
+    )?;
+    bed.expect_output("cluster upgrade app --minor --rehearse", &["plugin test_decoding", "output_plugin_libraries"])
+        .await?;
+    Ok(())
+}
+
 mod long {
     use super::*;
-    use pgstead_cluster_tests::fixtures::Pinned;
 
     /// The hosts share one directory.
     async fn install(bed: &Bed, version: Pinned) -> anyhow::Result<()> {

@@ -14,13 +14,14 @@ impl Record {
         let mut message = "gateways answer no health checks, and take no PROXY headers".to_string();
         if let Some(new) = balancer {
             new.check().map_err(conflict)?;
-            if self.network.health_port() != Some(new.health_port) {
-                self.check_port_is_free(new.health_port)?;
+            for port in new.ports().filter(|port| self.network.balancer_ports().all(|held| held != *port)) {
+                self.check_port_is_free(port)?;
             }
             let listed = Vec::from_iter(new.proxy_from.iter().map(ToString::to_string)).join(", ");
             let listed = if listed.is_empty() { "no address" } else { listed.as_str() };
-            let port = new.health_port;
-            message = format!("gateways answer health checks on port {port}, and take PROXY headers from {listed}");
+            let port = if new.health_port == 0 { "no port".to_string() } else { format!("port {}", new.health_port) };
+            message = format!("gateways answer health checks on {port}, and take PROXY headers from {listed}");
+            message.extend(new.host_port.map(|port| format!("; port {port} leads to each host's own member")));
         }
         self.network.balancer = balancer.cloned();
         // Gateways repeat the serial once they have tried the port.

@@ -83,7 +83,7 @@ impl Record {
         let mut used = daemons
             .map(|port| (port, "a daemon's port"))
             .chain(network.shared_port.map(|port| (port, "the shared port")))
-            .chain(network.health_port().map(|port| (port, "the port for health checks")))
+            .chain(network.balancer_ports().map(|port| (port, "a port for load balancers")))
             .chain(network.replays.values().map(|replay| (replay.port, "a replay's port")))
             .chain([OUTSIDE_CHECK_PORT, INSIDE_CHECK_PORT].map(|port| (port, "kept for the mesh")));
         if let Some((port, user)) = used.find(|(port, _)| range.contains(*port)) {

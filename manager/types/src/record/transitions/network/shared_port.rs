@@ -34,8 +34,8 @@ impl Record {
             "a port of the mesh's checks".to_string()
         } else if self.network.shared_port == Some(port) {
             "the shared port".to_string()
-        } else if self.network.health_port() == Some(port) {
-            "the port for health checks".to_string()
+        } else if self.network.balancer_ports().any(|held| held == port) {
+            "a port for load balancers".to_string()
         } else {
             return Ok(());
         };

@@ -27,9 +27,14 @@ impl UnderPatroni {
         for _ in 0..count {
             servers.push(ForeignPostgres::without_data(&postgres_bin()?).await?);
         }
-        let first = &servers[0];
-        let etcd = etcd_address(first);
+        let etcd = etcd_address(&servers[0]);
         servers.iter().zip(NAMES).try_for_each(|(server, name)| configure(server, name, &etcd, dcs))?;
+        Self::start_configured(bed, servers).await
+    }
+
+    /// The same for servers that have their `patroni.yml`.
+    pub async fn start_configured(bed: &Bed, servers: Vec<ForeignPostgres>) -> anyhow::Result<Self> {
+        let first = &servers[0];
         let _etcd = start_etcd(&servers[..1]).await?;
         let patronis = vec![start_patroni(first).await?];
         source_says(bed, first, "SELECT count(*) FROM pg_roles WHERE rolname = 'replicator'", "1").await?;

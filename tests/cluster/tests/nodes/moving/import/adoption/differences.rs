@@ -39,6 +39,7 @@ async fn each_difference_is_an_obstacle_until_it_is_accepted() -> anyhow::Result
         "ALTER SYSTEM SET work_mem = '7MB'",
         "ALTER SYSTEM SET archive_command = 'true %f'",
         "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')",
+        "SELECT pg_create_physical_replication_slot('barman', true)",
         "SELECT pg_reload_conf()",
     ] {
         server.sql("app", statement).await?;
@@ -46,7 +47,16 @@ async fn each_difference_is_an_obstacle_until_it_is_accepted() -> anyhow::Result
     source_says(&bed, server, "SHOW work_mem", "7MB").await?;
     let _connected = server.target("cron", "app").connect_within(SOON).await?;
 
-    let expected = ["archive", "client:cron", "locked-out:2", "method:3", "setting:synchronous_commit", "slot:cdc"];
+    let expected = [
+        "archive",
+        "client:cron",
+        "consumers",
+        "locked-out:2",
+        "method:3",
+        "setting:hot_standby_feedback",
+        "setting:synchronous_commit",
+        "slot:barman",
+    ];
     assert_eq!(named(old, &expected[1..].join(",")).await?, (expected.map(str::to_string).into(), false));
     let (accepted, stop) = (expected.join(","), server.stop_command());
     ensure!(old.succeeds(0, &["--dry-run", "--accept", &accepted]).await?.contains("archive_command is \"true %f\""));
@@ -63,9 +73,52 @@ async fn each_difference_is_an_obstacle_until_it_is_accepted() -> anyhow::Result
 }
 
 #[tokio::test]
+async fn an_application_of_postgres_gets_a_login_that_acts_as_that_role() -> anyhow::Result<()> {
+    let (bed, servers) = (bed(1).await?, [ForeignPostgres::start().await?]);
+    let (old, [server]) = (Old { bed: &bed, servers: &servers }, &servers);
+    server.sql("app", "CREATE ROLE postgres SUPERUSER LOGIN PASSWORD 'foreign-secret'").await?;
+    let connected = server.target("postgres", "app").connect_within(SOON).await?;
+    assert_eq!(named(old, "postgres").await?, (["client:postgres", "postgres"].map(str::to_string).into(), false));
+
+    // An import names the same, and does not stop for it.
+    let file = server.address_file(&server.uri("app"))?;
+    let plan =
+        run(&bed, &format!("cluster import app --from-file {file} --allow-superuser admin --members 1 --dry-run"))
+            .await?;
+    ensure!(plan.contains("difference client:postgres"), "{plan}");
+
+    drop(connected);
+    let manual = include_str!("../../../../../../../docs/move/adopt.md");
+    let recipe = manual.split("```sql\n").nth(1).and_then(|rest| rest.split("```").next()).context("no recipe")?;
+    server.sql("app", &recipe.replace("...", ForeignPostgres::PASSWORD)).await?;
+    source_says(&bed, server, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres'", "0").await?;
+    let stop = server.stop_command();
+    old.succeeds(0, &["--stop-source", &stop, "--accept", "postgres", "--allow-superuser", "app_admin"]).await?;
+    let session = server.target("app_admin", "app").connect_within(SOON).await?;
+    session.batch_execute("CREATE TABLE made ()").await?;
+    let owner = session.query_one("SELECT tableowner::text FROM pg_tables WHERE tablename = 'made'", &[]).await?;
+    ensure!(owner.get::<_, &str>(0) == "postgres" && server.target("postgres", "app").connect().await.is_err());
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_archive_that_fails_after_the_cutover_is_reported() -> anyhow::Result<()> {
+    let (bed, server) = (bed(1).await?, ForeignPostgres::without_data(&postgres_bin()?).await?);
+    let settings = format!("archive_mode = on\narchive_command = 'test -e {}/%p'", server.data());
+    let servers = [server.fill(&[], &settings).await?];
+    let (old, stop) = (Old { bed: &bed, servers: &servers }, servers[0].stop_command());
+    let said = old.command(0, &["--stop-source", &stop, "--accept", "archive"], "").await?;
+    ensure!(said.succeeded() && said.stderr.contains("archive_command has not succeeded"), "{said:?}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_primary_stops_only_after_its_backlog_and_waits_for_no_frozen_consumer() -> anyhow::Result<()> {
-    let settings = "archive_mode = on\narchive_command = 'test -e ../works'\nwal_sender_timeout = 0";
-    let (bed, servers) = (bed(1).await?, [ForeignPostgres::start_with(&postgres_bin()?, &[], settings).await?]);
+    let (bed, server) = (bed(1).await?, ForeignPostgres::without_data(&postgres_bin()?).await?);
+    let works = server.folder().join("works");
+    let settings =
+        format!("archive_mode = on\narchive_command = 'test -e {}'\nwal_sender_timeout = 0", works.display());
+    let servers = [server.fill(&[], &settings).await?];
     let (old, [server]) = (Old { bed: &bed, servers: &servers }, &servers);
     server.sql("app", "SELECT pg_switch_wal()").await?;
 
@@ -93,7 +146,7 @@ async fn the_primary_stops_only_after_its_backlog_and_waits_for_no_frozen_consum
     let said = old.command(0, &[&options[..], &["--timeout", "2s"]].concat(), "").await?;
     ensure!(!said.succeeded() && said.stderr.contains("segments wait for archive_command"), "{said:?}");
     server.sql("app", "CREATE TABLE still_takes_writes ()").await?;
-    std::fs::write(server.folder().join("works"), "")?;
+    std::fs::write(works, "")?;
     server.sql("app", "SELECT pg_switch_wal()").await?;
     old.succeeds(0, &options).await.map(drop)
 }

@@ -1,5 +1,6 @@
 //! Measures an adoption from Patroni: its time, its new disk space, and its pause of writes beside Patroni's own switchover.
-//! `PGSTEAD_ADOPT_MB` is the size of the data, which each of the three servers has.
+//! `PGSTEAD_ADOPT_MB` is the size of the data, which each of the three servers has. With `PGSTEAD_ADOPT_BACKLOG`, the archive takes
+//! 1 s for each segment, and six are waiting at each change of the primary.
 
 mod long {
     use super::super::super::steps::*;
@@ -27,7 +28,12 @@ mod long {
     async fn an_adoption_takes_no_space_and_pauses_writes_briefly() -> anyhow::Result<()> {
         let megabytes: i64 = std::env::var("PGSTEAD_ADOPT_MB").map_or(Ok(100), |text| text.parse())?;
         let bed = bed(3).await?;
-        let mut under = UnderPatroni::start_primary(&bed, 3, &serde_json::json!({ "synchronous_mode": true })).await?;
+        let has_backlog = std::env::var_os("PGSTEAD_ADOPT_BACKLOG").is_some();
+        let mut dcs = serde_json::json!({ "synchronous_mode": true });
+        if has_backlog {
+            dcs["postgresql"]["parameters"] = serde_json::json!({ "archive_mode": "on", "archive_command": "true" });
+        }
+        let mut under = UnderPatroni::start_primary(&bed, 3, &dcs).await?;
         let ballast = format!(
             "CREATE TABLE ballast (page text); ALTER TABLE ballast ALTER page SET STORAGE PLAIN; \
              INSERT INTO ballast SELECT repeat('x', 8000) FROM generate_series(1, {megabytes} * 128)"
@@ -38,8 +44,20 @@ mod long {
         under.start_standbys(&bed).await?;
         let (old, servers) = (Old { bed: &bed, servers: &under.servers }, &under.servers);
         let stops = Vec::from_iter(under.patronis.iter().map(|patroni| format!("kill {}", patroni.0.id())));
-        let stop = |index: usize| ["--stop-source", stops[index].as_str()];
-        old.until_ready(2).await?;
+        let stop = |index: usize| ["--stop-source", stops[index].as_str(), "--accept", "archive"];
+        let fill_backlog = async |index: usize| {
+            for _ in 0..if has_backlog { 6 } else { 0 } {
+                servers[index].sql("app", "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()").await?;
+            }
+            anyhow::Ok(())
+        };
+        for server in servers.iter().filter(|_| has_backlog) {
+            server.sql("app", "ALTER SYSTEM SET archive_command = 'sleep 1'").await?;
+            server.sql("app", "SELECT pg_reload_conf()").await?;
+        }
+        if !has_backlog {
+            old.until_ready(2).await?;
+        }
         let (inodes, before) = (old.inodes()?, sizes(old).await?);
 
         let began = Tick::now();
@@ -51,6 +69,7 @@ mod long {
         for (from, to) in [(0, 1), (1, 0), (0, 1)] {
             source_says(&bed, &servers[from], sync_standby, NAMES[to]).await?;
             caught_up(&bed, &servers[from]).await?;
+            fill_backlog(from).await?;
             let (began, line) =
                 (Tick::now(), format!("switchover --leader {} --candidate {} --force", NAMES[from], NAMES[to]));
             // Patroni refuses, with the exit code 0, until its store names the synchronous standby too.
@@ -66,6 +85,7 @@ mod long {
         caught_up(&bed, &servers[1]).await?;
 
         let before_last = sizes(old).await?;
+        fill_backlog(1).await?;
         let (began, [of_standby, of_primary]) = (Tick::now(), [stop(0), stop(1)]);
         let last_standby = async {
             old.last_step_waits(1).await?;

@@ -1,6 +1,7 @@
 //! Adoptions in place, under write load. Each old server belongs to the node with its number.
 
 mod differences;
+mod drawn;
 mod measure;
 mod patroni;
 mod plain;
@@ -32,6 +33,9 @@ impl Old<'_> {
         if !options.contains(&"--timeout") {
             line += " --timeout 150s";
         }
+        if self.servers.iter().any(|other| other.port() != server.port()) {
+            line += " --accept port";
+        }
         if folder.join("patroni.yml").exists() {
             line += &format!(" --patroni {0}/patroni.yml --patronictl {0}/patronictl", folder.display());
         } else if !options.contains(&"--data-dir") {
@@ -49,6 +53,8 @@ impl Old<'_> {
     async fn succeeds(self, index: usize, options: &[&str]) -> anyhow::Result<String> {
         let said = self.command(index, options, "").await?;
         ensure!(said.succeeded(), "{said:?}\n{}\n{}", self.bed.describe().await, self.servers[index].log());
+        ensure!(!said.stderr.contains("not compared again"), "{said:?}");
+        ensure!(!said.stderr.contains("found after the cutover"), "{said:?}");
         Ok(said.stdout)
     }
 

@@ -68,12 +68,13 @@ mod slow {
         bed.kill_daemon(controller)?;
         bed.start_daemon(controller)?;
         let old = Old { bed: &bed, servers };
-        for point in ["promoted", "joined", "handed_over"] {
+        for point in ["joined", "handed_over", "promoted"] {
             old.is_killed(1, &[], point).await?;
         }
         ensure!(old.succeeds(1, &[]).await?.contains("the adoption is complete"));
         of_both.all_write_again(Tick::now(), SOON).await?;
         let view = bed.wait_healthy("app", SOON).await?;
+        ensure!(bed.leader_node("app").await? == 2, "the old primary's host does not lead");
         ensure!(view.members.len() == 3 && view.imported.is_none(), "{view:?}");
         ensure!(old.inodes_of_members().await? == inodes, "a member was copied: {}", bed.describe().await);
         ensure!(old.target().connect().await.is_err(), "an old server takes writes");

@@ -95,8 +95,10 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
     std::fs::copy(format!("{}/global/pg_control", third.data()), elsewhere.path().join("global/pg_control"))?;
     std::os::unix::fs::symlink(format!("{}/pg_wal", third.data()), elsewhere.path().join("pg_wal"))?;
     let said = old.command(2, &["--data-dir", &elsewhere.path().to_string_lossy()], "").await?;
-    let mut expected = vec!["another file system", "pg_wal is a symbolic link", "not shut down cleanly"];
-    expected.extend(rustix::process::geteuid().is_root().then_some("belongs to the user 0"));
+    let mut expected = vec!["another file system", "not shut down cleanly"];
+    if rustix::process::geteuid().is_root() {
+        expected.extend(["belongs to the user 0", "pg_wal belongs to another user"]);
+    }
     ensure!(said.code == Some(4) && expected.iter().all(|text| said.stderr.contains(text)), "{said:?}");
     ensure!(bed.client()?.clusters().await?.is_empty());
 
@@ -125,8 +127,10 @@ async fn unfit_directories_are_refused_and_a_begun_adoption_is_given_up() -> any
 }
 
 #[tokio::test]
-async fn a_single_server_is_adopted_with_its_tablespace() -> anyhow::Result<()> {
-    let (bed, servers) = (bed(1).await?, [ForeignPostgres::start().await?]);
+async fn a_single_server_is_adopted_with_its_address_its_tablespace_and_its_linked_wal() -> anyhow::Result<()> {
+    let (bed, server) = (bed(1).await?, ForeignPostgres::without_data(&postgres_bin()?).await?);
+    let wal = server.folder().join("wal").display().to_string();
+    let servers = [server.fill(&["--waldir", &wal], "").await?];
     let (old, [server]) = (Old { bed: &bed, servers: &servers }, &servers);
     let (location, (uid, gid)) = (server.folder().join("space"), pgstead_cluster_tests::postgres_user().await?);
     std::fs::create_dir(&location)?;
@@ -135,10 +139,12 @@ async fn a_single_server_is_adopted_with_its_tablespace() -> anyhow::Result<()> 
     server.sql("app", "CREATE TABLE kept TABLESPACE space AS SELECT 1 AS id; GRANT ALL ON kept TO app").await?;
     let (inodes, of_old) = (old.inodes()?, old.writers().await?);
     old.succeeds(0, &["--stop-source", &server.stop_command()]).await?;
+    of_old.all_write_again(Tick::now(), SOON).await?;
     let target = bed.read_write("app").await?.with_password(ForeignPostgres::PASSWORD);
     target.connect_within(SOON).await?.batch_execute("INSERT INTO kept SELECT id + 1 FROM kept").await?;
     bed.wait_healthy("app", SOON).await?;
     ensure!(old.inodes_of_members().await? == inodes, "the member was copied");
+    std::fs::remove_dir_all(wal)?;
     let promote = async {
         server.start_again().await?;
         server.sql("postgres", "SELECT pg_promote()").await.map(drop)

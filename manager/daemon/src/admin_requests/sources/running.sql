@@ -1,4 +1,4 @@
--- Describes the server for the comparison of an adoption. The fields are those of `Running`.
+-- Describes the server for the comparison of an adoption or an import. The fields are those of `Running`.
 WITH RECURSIVE logins AS (
   SELECT oid, rolname, rolpassword FROM pg_authid WHERE rolcanlogin AND rolname !~ '^pgstead_'
 ), memberships (login, of) AS (
@@ -41,5 +41,7 @@ SELECT json_build_object(
     SELECT slot_name FROM pg_replication_slots LEFT JOIN pg_stat_replication ON pid = active_pid
     WHERE NOT temporary AND (slot_type = 'logical' OR state = 'streaming' AND replay_lsn IS NULL AND write_lsn IS NOT NULL)
       AND slot_name !~ '^pgstead'),
+  'logical_slots', ARRAY(
+    SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND wal_status <> 'lost'),
   'idle_slots', ARRAY(SELECT slot_name FROM pg_replication_slots WHERE NOT active AND slot_name !~ '^pgstead'),
   'has_tablespaces', EXISTS (SELECT FROM pg_tablespace WHERE spcname !~ '^pg_'))
