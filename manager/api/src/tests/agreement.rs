@@ -70,6 +70,8 @@ const TIED: &[&str] = &[
     "checkUpdate.gateway.own_ports",
     "planCluster.gateway.own_ports",
     "addImage.reference",
+    "enableBalancer.health_port",
+    "enableBalancer.host_port",
     "addPorts.first",
     "addPorts.last",
     "restoreCluster.delay_s",
