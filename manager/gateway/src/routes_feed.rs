@@ -4,7 +4,7 @@
 use crate::addresses;
 use crate::handover::{Succession, TakeOverError, answer_all};
 use crate::listener::Listening;
-use crate::processes::{AddressError, ComputedNames, Hello, HiddenState, Stage, Status, socket_for_retired};
+use crate::processes::{AddressError, CodeAtLimit, Hello, HiddenState, Stage, Status, socket_for_retired};
 use crate::routing_table::RouteTable;
 use crate::saved_routes::save_each;
 use crate::shared::{Shared, Stopping};
@@ -12,6 +12,7 @@ use crate::state_dir::{StateDir, StateDirError};
 use pgstead_types::Tick;
 use pgstead_types::routes::GatewayReport;
 use pgstead_types::routes::changes::RouteSet;
+use pgstead_types::spec::gateway::PoolMode;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +141,7 @@ impl RoutesFeed {
         let mut parking = self.shared.registry.reports();
         let mut wakes = self.shared.wakes.changes();
         let mut hidden_state = self.shared.pools.hidden_state();
-        let mut computed_names = self.shared.catalogs.computed_names();
+        let mut at_limits = self.shared.catalogs.at_limits();
         let mut dns = self.succession.dns.seen();
         let mut addresses = self.shared.addresses.seen.subscribe();
         let hello = Hello {
@@ -177,7 +178,7 @@ impl RoutesFeed {
                 Ok(()) = wakes.changed() => {}
                 Ok(()) = addresses.changed() => {}
                 Ok(()) = hidden_state.changed() => {}
-                Ok(()) = computed_names.changed() => {}
+                Ok(()) = at_limits.changed() => {}
                 // A process that has just taken over saves the routes that it got before.
                 Ok(()) = stage.changed() => {
                     self.save.send_if_modified(|routes| routes.is_some());
@@ -250,19 +251,30 @@ impl RoutesFeed {
         let hidden_state = self.shared.pools.hidden_state().borrow().clone();
         let hidden_state =
             hidden_state.into_iter().map(|(cluster, role, database)| HiddenState { cluster, role, database });
-        let computed_names = self.shared.catalogs.computed_names().borrow().clone();
-        let computed_names = computed_names
-            .into_iter()
-            .filter(|((id, _), _)| {
-                table.clusters.get(id).is_some_and(|one| one.route.sessions.spec.custom_settings.is_empty())
-            })
-            .map(|((cluster, database), routines)| ComputedNames { cluster, database, routines });
+        let (mut computed_names, mut keyed_by_backend) = (Vec::new(), Vec::new());
+        for ((cluster, database), examples) in self.shared.catalogs.at_limits().borrow().iter() {
+            let Some(sessions) = table.clusters.get(cluster).map(|one| &one.route.sessions) else { continue };
+            let named = |routines: &Vec<String>| {
+                (!routines.is_empty()).then(|| CodeAtLimit {
+                    cluster: *cluster,
+                    database: database.clone(),
+                    routines: routines.clone(),
+                })
+            };
+            let mut modes = sessions.roles.values().filter_map(|role| role.pool).chain([sessions.spec.pool]);
+            computed_names.extend(named(&examples.computing).filter(|_| sessions.spec.custom_settings.is_empty()));
+            keyed_by_backend
+                .extend(named(&examples.keyed_by_backend).filter(|_| modes.any(|mode| mode == PoolMode::Transaction)));
+        }
+        computed_names.truncate(FINDINGS_MAX);
+        keyed_by_backend.truncate(FINDINGS_MAX);
         Status {
             applied: table.revision,
             stage: self.stage(),
             dns: self.succession.dns.seen().borrow().clone(),
             hidden_state: hidden_state.take(FINDINGS_MAX).collect(),
-            computed_names: computed_names.take(FINDINGS_MAX).collect(),
+            computed_names,
+            keyed_by_backend,
             report: GatewayReport {
                 form: pgstead_types::record::FORM,
                 trust_serial: table.trust_serial,

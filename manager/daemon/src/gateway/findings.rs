@@ -1,7 +1,7 @@
 //! Turns the statuses of this node's gateway processes into findings. Pure.
 
 use super::table::{Known, ProcessTable};
-use pgstead_gateway::processes::{ComputedNames, HiddenState, Stage};
+use pgstead_gateway::processes::{CodeAtLimit, HiddenState, Stage};
 use pgstead_types::{Finding, FindingCode, NodeId};
 use std::collections::BTreeSet;
 
@@ -24,6 +24,7 @@ pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
     for status in table.0.values().filter_map(|known| known.status.as_ref()) {
         findings.extend(status.hidden_state.iter().map(hidden_state));
         findings.extend(status.computed_names.iter().map(computed_names));
+        findings.extend(status.keyed_by_backend.iter().map(keyed_by_backend));
     }
     findings.into_iter().map(|finding| finding.on_node(node)).collect()
 }
@@ -48,13 +49,22 @@ fn hidden_state(HiddenState { cluster, role, database }: &HiddenState) -> Findin
     Finding::warning(FindingCode::HiddenSessionState, text).on_cluster(*cluster)
 }
 
-fn computed_names(ComputedNames { cluster, database, routines }: &ComputedNames) -> Finding {
+fn computed_names(CodeAtLimit { cluster, database, routines }: &CodeAtLimit) -> Finding {
     let text = format!(
         "routines of database {database:?} set custom settings under computed names ({}), so its sessions end at a switchover. \
          List those names in gateway.custom_settings",
         routines.join(", ").escape_debug()
     );
     Finding::warning(FindingCode::ComputedSettingNames, text).on_cluster(*cluster)
+}
+
+fn keyed_by_backend(CodeAtLimit { cluster, database, routines }: &CodeAtLimit) -> Finding {
+    let text = format!(
+        "code in database {database:?} uses pg_backend_pid() ({}), and pooled clients share backends. Data that it keeps under \
+         that id reaches other clients; use a custom setting instead, or give the role pool = \"session\"",
+        routines.join(", ").escape_debug()
+    );
+    Finding::warning(FindingCode::KeyedByBackend, text).on_cluster(*cluster)
 }
 
 #[cfg(test)]
@@ -70,7 +80,8 @@ mod tests {
         let troubled = |status: &mut Status| {
             status.errors.push(AddressError { address: "a:1".into(), why: "no".into() });
             status.hidden_state.push(HiddenState { cluster, role: "web".into(), database: "app".into() });
-            status.computed_names.push(ComputedNames { cluster, database: "app".into(), routines: vec!["f".into()] });
+            status.computed_names.push(CodeAtLimit { cluster, database: "app".into(), routines: vec!["f".into()] });
+            status.keyed_by_backend.clone_from(&status.computed_names);
         };
         let all = [known(Stage::Retired, |_| {}), known(Stage::Retired, troubled), known(Stage::Serving, troubled)];
         let findings = of_processes(&table(all), NodeId::from_u128(1));
@@ -80,6 +91,7 @@ mod tests {
             (Severity::Warning, "computed_setting_names", Some(cluster)),
             (Severity::Warning, "gateway_retiring", None),
             (Severity::Warning, "hidden_session_state", Some(cluster)),
+            (Severity::Warning, "keyed_by_backend", Some(cluster)),
             (Severity::Error, "port_taken", None),
         ];
         assert_eq!(seen, expected);

@@ -10,4 +10,4 @@ pub use requests::{
     SessionPage, cancel_backend, count_sessions, end_session, limit_bytes, list_sessions, running_pids,
 };
 pub use slot::Slot;
-pub use status::{AddressError, ComputedNames, Hello, HiddenState, Stage, Status, socket_for_retired};
+pub use status::{AddressError, CodeAtLimit, Hello, HiddenState, Stage, Status, socket_for_retired};

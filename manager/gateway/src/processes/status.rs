@@ -53,7 +53,9 @@ pub struct Status {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden_state: Vec<HiddenState>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub computed_names: Vec<ComputedNames>,
+    pub computed_names: Vec<CodeAtLimit>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keyed_by_backend: Vec<CodeAtLimit>,
     #[serde(flatten)]
     pub report: GatewayReport,
 }
@@ -73,9 +75,9 @@ pub struct HiddenState {
     pub database: String,
 }
 
-/// A database whose routines set custom settings under computed names.
+/// A database whose routines set custom settings under computed names, or use the process id of a shared backend.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ComputedNames {
+pub struct CodeAtLimit {
     pub cluster: ClusterId,
     pub database: String,
     /// A few of these routines.

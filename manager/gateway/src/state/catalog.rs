@@ -34,6 +34,17 @@ const CALLS_MAX: usize = 16 * 1024;
 const NO_COMPUTED_NAMES: &[u8] = b"pgstead: no computed settings";
 /// With this text, the author says that the routine's dynamic SQL leaves no state, uses no unlogged table and calls no volatile routine.
 const PLAIN_DYNAMIC_SQL: &[u8] = b"pgstead: plain dynamic SQL";
+/// With this text, the author says that the routine keeps no client's data under the backend's process id.
+const NO_BACKEND_KEY: &[u8] = b"pgstead: no data by backend";
+
+/// Some of the objects whose code meets a limit of the gateway. Findings name them.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Examples {
+    /// They compute the name of a setting.
+    pub computing: Vec<String>,
+    /// They call `pg_backend_pid()`, which pooled clients share.
+    pub keyed_by_backend: Vec<String>,
+}
 
 #[derive(Default)]
 pub struct Catalog {
@@ -41,8 +52,7 @@ pub struct Catalog {
     pub(super) versions: [Version; ROUTINE_SOURCES],
     /// The custom settings that routines set, in the server's encoding.
     pub(super) names: BTreeSet<Vec<u8>>,
-    /// Some of the routines that compute the name of a setting.
-    pub(super) computing: Vec<String>,
+    pub(super) examples: Examples,
     /// Only the routines, views and tables whose use may leave state.
     effects: HashMap<WordHash, Effects>,
     /// The effects of the user's operators and casts, which no word shows.
@@ -114,6 +124,7 @@ pub struct CatalogPart {
     uses: Vec<(WordHash, WordHash)>,
     effects: Vec<(WordHash, Effects)>,
     setters: Vec<Setter>,
+    keyed_by_backend: Vec<String>,
     has_unlogged: bool,
 }
 
@@ -133,6 +144,16 @@ impl CatalogPart {
         words.sort_unstable();
         words.dedup();
         let (word, [name, other_name]) = (object.word(), object.names());
+        let says = |text: &[u8]| body.windows(text.len()).any(|window| window == text);
+        // A view that hides its own session from `pg_stat_activity` stores nothing.
+        let has = |word: &[u8]| words.binary_search(&WordHash::of(word)).is_ok();
+        if has(b"pg_backend_pid")
+            && !has(b"pg_stat_activity")
+            && !says(NO_BACKEND_KEY)
+            && self.keyed_by_backend.len() < EXAMPLES_MAX
+        {
+            self.keyed_by_backend.push(String::from_utf8_lossy(object.name).into_owned());
+        }
         let user = if language == Language::SqlOfWrites { word.as_call() } else { word };
         self.uses.extend(words.into_iter().map(|used| (used, user)));
         if !object.name.is_empty() {
@@ -140,7 +161,6 @@ impl CatalogPart {
             self.uses.extend((other_name != name).then_some((word, other_name)));
         }
 
-        let says = |text: &[u8]| body.windows(text.len()).any(|window| window == text);
         let mut effects = inherited(user, found.effects.only(Effects::REPEATED | Effects::NEEDS_LEADER));
         for (effect, denial) in [(Effects::COMPUTED, NO_COMPUTED_NAMES), (Effects::DYNAMIC, PLAIN_DYNAMIC_SQL)] {
             if effects.has(effect) && says(denial) {
@@ -181,6 +201,8 @@ impl Catalog {
             *catalog.effects.entry(*word).or_default() |= *effects;
         }
         parts.iter().flat_map(|part| &part.setters).for_each(|setter| catalog.add_setter(setter));
+        let keyed = BTreeSet::from_iter(parts.iter().flat_map(|part| &part.keyed_by_backend));
+        catalog.examples.keyed_by_backend.extend(keyed.into_iter().take(EXAMPLES_MAX).cloned());
         let mut uses: Vec<_> = parts.iter().flat_map(|part| part.uses.iter().copied()).collect();
         uses.sort_unstable();
         let mut changed: Vec<WordHash> = catalog.effects.keys().copied().collect();
@@ -215,8 +237,8 @@ impl Catalog {
         }
         if computes_names {
             *self.effects.entry(setter.object).or_default() |= Effects::COMPUTED_IN_ROUTINE;
-            if self.computing.len() < EXAMPLES_MAX {
-                self.computing.push(setter.name.clone());
+            if self.examples.computing.len() < EXAMPLES_MAX {
+                self.examples.computing.push(setter.name.clone());
             }
         }
     }
@@ -262,21 +284,24 @@ mod tests {
         assert_eq!(catalog.effects_of(WordHash::of(b"orders")), Effects::CHANGES | Effects::PINS | Effects::SETS);
         assert_eq!(catalog.effects_of(WordHash::of(b"plain")), Effects::SETS_LOCALLY);
         assert_eq!(catalog.names, BTreeSet::from([b"app.user".to_vec()]));
-        assert!(catalog.computing.is_empty());
+        assert!(catalog.examples.computing.is_empty());
     }
 
     #[test]
     fn a_routine_can_be_cleared_of_computed_names() {
         let cleared = "-- pgstead: no computed settings\nselect 'Set ' || title from menus";
-        assert_eq!(catalog(&[("a", cleared), ("b", "select 'Set ' || title from menus")], None).computing, ["b"]);
+        assert_eq!(
+            catalog(&[("a", cleared), ("b", "select 'Set ' || title from menus")], None).examples.computing,
+            ["b"]
+        );
     }
 
     #[test]
     fn a_dropped_routine_leaves_its_names_but_not_its_finding() {
         let before = catalog(&[("a", "set app.a = 1"), ("b", "select set_config($1, '', false)")], None);
-        assert_eq!(before.computing, ["b"]);
+        assert_eq!(before.examples.computing, ["b"]);
         let after = catalog(&[], Some(&before));
-        assert_eq!((after.names, after.computing.len()), (before.names, 0));
+        assert_eq!((after.names, after.examples.computing.len()), (before.names, 0));
     }
 
     #[test]
@@ -284,6 +309,9 @@ mod tests {
         let routines =
             [("a", "# it's\nseen = set()\nplpy.execute(\"SET app.a = 1\")"), ("b", "plpy.execute(f'SET {name} = 1')")];
         let catalog = Catalog::of(Language::Other, &routines, None);
-        assert_eq!((catalog.names, catalog.computing), (BTreeSet::from([b"app.a".to_vec()]), vec!["b".to_string()]));
+        assert_eq!(
+            (catalog.names, catalog.examples.computing),
+            (BTreeSet::from([b"app.a".to_vec()]), vec!["b".to_string()])
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the mirror of each database, and takes its steps on the backends of the sessions that need it. So nothing runs at rest.
 
 use super::ask::{Asker, ProbeError};
-use super::catalog::{Catalog, ROUTINE_SOURCES, Version};
+use super::catalog::{Catalog, Examples, ROUTINE_SOURCES, Version};
 use super::mirror::{Mirror, Step, Trust};
 use super::sources::{SOURCES, read_routine_versions, routine_versions_sql};
 use crate::backend::Backend;
@@ -31,13 +31,13 @@ type Entries = HashMap<ClusterId, HashMap<String, Entry>>;
 pub type Database<'a> = (ClusterId, &'a str);
 /// A database's last catalog, if one has been built.
 pub type Known = (Option<Arc<Catalog>>, Trust);
-/// The databases whose routines compute the names of settings, each with some of those routines.
-pub type ComputedNames = BTreeMap<(ClusterId, String), Vec<String>>;
+/// The databases whose code meets a limit of the gateway.
+pub type AtLimits = BTreeMap<(ClusterId, String), Examples>;
 
 #[derive(Default)]
 pub struct Catalogs {
     entries: Mutex<Entries>,
-    computed: watch::Sender<ComputedNames>,
+    at_limits: watch::Sender<AtLimits>,
 }
 
 impl Catalogs {
@@ -160,7 +160,7 @@ impl Catalogs {
                 // A large database takes tens of milliseconds, in which the gateway must serve its other sessions.
                 let built = tokio::task::spawn_blocking(move || Catalog::build(&parts, versions, earlier.as_deref()));
                 let catalog = Arc::new(built.await.map_err(|_| ProbeError::Unknown)?);
-                self.publish((database.0, database.1.to_string()), &catalog.computing);
+                self.publish((database.0, database.1.to_string()), &catalog.examples);
                 self.update(database, |entry| (entry.mirror.steps == steps).then(|| entry.mirror.on_built(catalog)));
                 return Ok(());
             }
@@ -181,17 +181,18 @@ impl Catalogs {
             && let Some(oldest) = databases.iter().min_by_key(|(_, entry)| entry.used_at).map(|(name, _)| name.clone())
         {
             databases.remove(&oldest);
-            self.publish((cluster, oldest), &[]);
+            self.publish((cluster, oldest), &Examples::default());
         }
         let entry = databases.entry(database.to_string()).or_default();
         entry.used_at = Tick::now();
         change(entry)
     }
 
-    fn publish(&self, key: (ClusterId, String), routines: &[String]) {
-        self.computed.send_if_modified(|all| {
-            let before = if routines.is_empty() { all.remove(&key) } else { all.insert(key, routines.to_vec()) };
-            before.unwrap_or_default() != routines
+    fn publish(&self, key: (ClusterId, String), examples: &Examples) {
+        self.at_limits.send_if_modified(|all| {
+            let before =
+                if *examples == Examples::default() { all.remove(&key) } else { all.insert(key, examples.clone()) };
+            before.unwrap_or_default() != *examples
         });
     }
 
@@ -204,14 +205,14 @@ impl Catalogs {
 
     pub fn retain_clusters(&self, keep: impl Fn(ClusterId) -> bool) {
         self.entries().retain(|cluster, _| keep(*cluster));
-        self.computed.send_if_modified(|all| {
+        self.at_limits.send_if_modified(|all| {
             let before = all.len();
             all.retain(|(cluster, _), _| keep(*cluster));
             all.len() != before
         });
     }
 
-    pub fn computed_names(&self) -> watch::Receiver<ComputedNames> {
-        self.computed.subscribe()
+    pub fn at_limits(&self) -> watch::Receiver<AtLimits> {
+        self.at_limits.subscribe()
     }
 }

@@ -103,7 +103,7 @@ pub async fn probe(
         called = catalog.effects_among(&tracker.words);
         tracker.note_unlogged(&catalog);
         tracker.effects |= called.only(Effects::LASTING.without(Effects::SEQUENCE | Effects::COMPUTED_IN_ROUTINE));
-        tracker.has_met_computed_names |= !catalog.computing.is_empty();
+        tracker.has_met_computed_names |= !catalog.examples.computing.is_empty();
         computes_names |= tracker.has_met_computed_names;
     }
     state.obstacles.extend(tracker.obstacles());

@@ -277,6 +277,7 @@ words! {
         GatewayUpgradeWaits = "gateway_upgrade_waits",
         HiddenSessionState = "hidden_session_state",
         ComputedSettingNames = "computed_setting_names",
+        KeyedByBackend = "keyed_by_backend",
         GuardOfOlderBuild = "guard_of_older_build",
 
         // The mesh

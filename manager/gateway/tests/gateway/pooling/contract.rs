@@ -141,3 +141,15 @@ async fn a_database_without_clients_can_be_copied_and_dropped() {
         admin.value(sql).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn code_that_keeps_data_by_backend_is_reported_and_a_cleared_routine_is_not() {
+    let code = "create table tenants (pid int, tenant text); create view own as select * from tenants where pid = pg_backend_pid(); \
+        create function enter(text) returns void language sql as 'insert into tenants values (PG_BACKEND_PID(), $1)'; \
+        create function trace() returns int language sql as E'-- pgstead: no data by backend\\nselect pg_backend_pid()'; \
+        create function others() returns bigint language sql as 'select count(*) from pg_stat_activity where pid <> pg_backend_pid()'";
+    let cluster = pooled(1, code).await;
+    client(&cluster).await.value("select trace()").await;
+    let named = || cluster.world.daemon.as_ref().unwrap().last_heard()["keyed_by_backend"][0]["routines"].clone();
+    eventually("the gateway names the code", async || named() == serde_json::json!(["enter", "own"])).await;
+}
