@@ -62,6 +62,7 @@ fn ungranted(spec: &ClusterSpec, seen: &RoleSeen) -> Option<String> {
     let mut rights = Vec::from_iter(groups.map(|group| format!("the membership in {group}")));
     rights.extend((seen.createdb && wanted.createdb.is_none()).then(|| "CREATEDB".to_string()));
     rights.extend(seen.superuser.then(|| "SUPERUSER".to_string()));
+    rights.extend(seen.other_rights.iter().cloned());
     rights.extend((!seen.login && wanted.login.is_none()).then(|| "NOLOGIN".to_string()));
     let limit = seen.connection_limit.filter(|_| wanted.connection_limit.is_none());
     rights.extend(limit.map(|limit| format!("CONNECTION LIMIT {limit}")));
@@ -89,6 +90,7 @@ mod tests {
         };
         assert_eq!(differences("login", true.into()), "");
         assert!(differences("superuser", true.into()).contains("SUPERUSER"));
+        assert!(differences("other_rights", json!(["BYPASSRLS"])).contains("BYPASSRLS"));
         assert!(differences("login", false.into()).contains("NOLOGIN"));
         assert!(differences("connection_limit", 0.into()).contains("CONNECTION LIMIT 0"));
     }

@@ -301,6 +301,9 @@ pub struct RoleSeen {
     /// The role's `VALID UNTIL` has passed.
     #[serde(default)]
     pub expired: bool,
+    /// Those of `CREATEROLE`, `REPLICATION` and `BYPASSRLS` that the role has. No spec gives them.
+    #[serde(default)]
+    pub other_rights: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -17,6 +17,8 @@ const ROLES: &str = "SELECT coalesce(json_agg(one), '[]') FROM (SELECT rolname A
     rolpassword IS NOT NULL AS has_password, nullif(least(rolconnlimit, 65535), -1) AS connection_limit, \
     rolcreatedb AS createdb, coalesce(rolpassword LIKE 'md5%', false) AS password_md5, \
     coalesce(rolvaliduntil < now(), false) AS expired, \
+    array_remove(ARRAY[CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolreplication THEN 'REPLICATION' END, \
+      CASE WHEN rolbypassrls THEN 'BYPASSRLS' END], NULL) AS other_rights, \
     (SELECT coalesce(json_agg(of.rolname ORDER BY of.rolname), '[]') FROM pg_auth_members JOIN pg_roles AS of ON of.oid = roleid \
      WHERE member = pg_authid.oid) AS member_of \
     FROM pg_authid WHERE rolname !~ '^pg(_|stead_)' ORDER BY rolname) AS one";
