@@ -31,13 +31,16 @@ impl Adoption<'_> {
         if let Some(ports) = before.ports
             && !self.has_old_ports().await?
         {
+            let (name, port, checks) = (self.name, ports.postgres, ports.checks.unwrap_or(0));
             let remedy =
-                format!("run `pgstead balancer enable --cluster {} --host-port {}`", self.name, ports.postgres);
+                format!("run `pgstead balancer enable --cluster {name} --host-port {port} --health-port {checks}`");
             found.push(Difference::new("port", "the old ports are closed", remedy));
         }
         if !leads {
             let remedy = format!("run `pgstead cluster switchover {} --to {}`", self.name, own.name);
-            found.push(Difference::new("leader", "another host leads, so its archiving is not checked", remedy));
+            let problem =
+                "another host leads, so its archiving is not checked, and the old primary's logical slots are gone";
+            found.push(Difference::new("leader", problem, remedy));
         }
         let has_archived = async || match old_servers::value(&member, HAS_ARCHIVED).await?.as_str() {
             "t" => Ok(()),

@@ -86,7 +86,11 @@ async fn adopt_site(seed: u64) -> anyhow::Result<bool> {
     let mut connected = None;
     if before.logins[&job] != Way::Refused {
         let (port, password) = (relays.addresses[job.source].port(), ForeignPostgres::PASSWORD);
-        let uri = format!("postgresql://{}:{password}@127.0.0.1:{port}/app?application_name=job", job.role);
+        // libpq gives up TLS if its user may not look for a certificate in the home directory, which is root's here.
+        let uri = format!(
+            "postgresql://{}:{password}@127.0.0.1:{port}/app?application_name=job&sslcert=/dev/null/none",
+            job.role
+        );
         connected =
             Some(spawn(first, &format!("{}/psql -X {uri} -c SELECT(pg_sleep(600))", postgres_bin()?.display())).await?);
         source_says(&bed, first, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'job'", "1").await?;
