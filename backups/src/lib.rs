@@ -45,7 +45,7 @@ pub use catalog::{Backup, Catalog};
 pub use delta::Origin;
 pub use ending::{Ending, checkpoint_end};
 pub use error::{Error, Result};
-pub use find::{NeededFiles, find_losses, needed_files};
+pub use find::{FoundAccident, NeededFiles, find_accident, find_losses, needed_files, read_steps};
 pub use keep::{keep, release};
 pub use lineage::plan_across;
 pub use merge_wal::merge;
@@ -57,7 +57,8 @@ pub use restore::append::{extend_wal, request_replay};
 pub use restore::follow::{Ahead, Continuity};
 pub use restore::snapshot::{next_commit, restore_on_snapshot};
 pub use restore::{
-    FetchedSettings, Limits, Shortcut, Unfinished, can_replay_again, discard_unfinished, fetch, restore, restore_within,
+    FetchedSettings, Limits, Locks, Shortcut, Unfinished, can_replay_again, discard_unfinished, fetch, restore,
+    restore_within,
 };
 pub use retention::{Dated, Expired, expire, plan_expiry};
 pub use survey::{Found, Survey, survey};

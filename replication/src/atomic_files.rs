@@ -142,6 +142,15 @@ pub fn ensure_directory(path: &Path, owner: RunAs) -> io::Result<()> {
     directory.set_permissions(fs::Permissions::from_mode(0o700))
 }
 
+/// Removes a directory when dropped, so that a cancelled dump leaves no password behind.
+pub struct RemovedOnDrop(pub PathBuf);
+
+impl Drop for RemovedOnDrop {
+    fn drop(&mut self) {
+        let _ = remove_directory(&self.0);
+    }
+}
+
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     fs::open_dir(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }

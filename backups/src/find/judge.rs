@@ -1,10 +1,12 @@
-//! Decides what a commit has destroyed, and whether a search asks for it. Pure.
+//! Collects the losses that a search asks for, with their names and their runs. Pure.
 
 use super::names::{Key, Name, Names, Row};
 use super::replay::Commit;
+use super::runs::Runs;
+use super::verdict::{Lost, calc_lost};
 use crate::wal::chain::Chain;
 use crate::wal::extract::{PG_CLASS, PG_DATABASE, PG_NAMESPACE};
-use pgstead_types::backups::{Loss, LossFilter, LossId, LossKind, LostObject, MANY_ROWS, Moment, ROWS_LEAST};
+use pgstead_types::backups::{Loss, LossFilter, LossId, LossKind, LossRun, LostObject, Moment};
 use pgstead_types::{ClusterId, Lsn};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +28,10 @@ struct Finding {
     database: String,
     /// Of the object and its ancestors. For a database, of something in it that the search asks for.
     names: Vec<(Key, Name)>,
+    part: Option<String>,
+    /// The beginning of its run.
+    run: Option<Lsn>,
+    is_made_by_run: bool,
 }
 
 impl Finding {
@@ -41,22 +47,33 @@ pub struct Judge<'a> {
     /// In the order of the commits.
     findings: Vec<Finding>,
     pub is_cut: bool,
+    runs: Runs,
+    /// The time and the number of transactions of each run that has several, by its beginning.
+    long_runs: BTreeMap<Lsn, (Moment, u32)>,
 }
 
 impl<'a> Judge<'a> {
     pub fn new(filter: &'a LossFilter) -> Self {
-        Self { filter, aliases: BTreeMap::new(), findings: Vec::new(), is_cut: false }
+        let (aliases, findings, runs, long_runs) = Default::default();
+        Self { filter, aliases, findings, is_cut: false, runs, long_runs }
     }
 
     pub fn on_commit(&mut self, names: &Names, commit: &Commit) {
         self.note_renames(names, commit);
-        let LossFilter { since, until, .. } = *self.filter;
+        let LossFilter { since, until, rows_min, .. } = *self.filter;
+        let lost = calc_lost(names, commit, rows_min);
+        let run = self.runs.on_commit(names, commit);
+        self.long_runs
+            .extend(run.filter(|run| run.transactions > 1).map(|run| (run.first, (run.began, run.transactions))));
+        let made = Vec::from_iter(lost.iter().map(|one| run.is_some_and(|run| run.made.contains(&one.key))));
+        let run = run.map(|run| run.first);
         if since.is_some_and(|since| commit.at < since) || until.is_some_and(|until| until < commit.at) {
             return;
         }
-        for (kind, key, row, rows) in calc_definitions(commit).into_iter().chain(self.calc_many_rows(names, commit)) {
-            let Commit { xid, at, begin: before, .. } = *commit;
-            let mut finding = Finding { xid, at, before, kind, key, rows, database: String::new(), names: Vec::new() };
+        for (Lost { kind, key, row, rows, part }, is_made_by_run) in lost.into_iter().zip(made) {
+            let (&Commit { xid, at, begin: before, .. }, database) = (commit, String::new());
+            let mut finding =
+                Finding { xid, at, before, kind, key, rows, database, names: Vec::new(), part, run, is_made_by_run };
             finding.database = names.label(finding.database_key());
             // A table recovery loads a database under such a name, and drops it after a cancel.
             if finding.database.starts_with("pgstead_link_") && finding.database.ends_with("_load") {
@@ -113,42 +130,6 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The partitions of a table count together.
-    fn calc_many_rows<'n>(&self, names: &'n Names, commit: &Commit) -> Vec<(LossKind, Key, &'n Row, u64)> {
-        let total: u64 = commit.counts.iter().map(|count| u64::from(count.deleted) + u64::from(count.updated)).sum();
-        let least = self.filter.rows_min.unwrap_or(0).max(ROWS_LEAST);
-        if total < least {
-            return Vec::new();
-        }
-        let mut tables = BTreeMap::<(LossKind, Key, Key), (&Row, u64)>::new();
-        for count in &commit.counts {
-            // The transaction may have given the table a new file first.
-            let rewritten = commit.changed.iter().filter(|(key, (_, new))| {
-                key.database == count.relation.database
-                    && new.as_ref().is_some_and(|new| new.file == count.relation.file)
-            });
-            let Some(key) = names.owner_of(count.relation).or_else(|| rewritten.map(|(key, _)| *key).next()) else {
-                continue;
-            };
-            let Some(row) = names.get(key).filter(|row| row.is_table(key)) else { continue };
-            let root = names.lineage(key).pop().unwrap_or(key);
-            for (kind, rows) in [(LossKind::Delete, count.deleted), (LossKind::Update, count.updated)] {
-                if rows > 0 {
-                    tables.entry((kind, root, key)).or_insert((row, 0)).1 += u64::from(rows);
-                }
-            }
-        }
-        let (tables, mut many) = (Vec::from_iter(tables), Vec::new());
-        for family in tables.chunk_by(|(one, _), (next, _)| (one.0, one.1) == (next.0, next.1)) {
-            let rows: u64 = family.iter().map(|(_, (_, rows))| rows).sum();
-            let size = family.iter().fold(0, |sum, (_, (row, _))| row.estimated_rows.saturating_add(sum));
-            if rows >= least && (self.filter.rows_min.is_some() || rows >= MANY_ROWS || rows >= size.div_ceil(2)) {
-                many.extend(family.iter().map(|&((kind, _, key), (row, rows))| (kind, key, row, rows)));
-            }
-        }
-        many
-    }
-
     fn aliases(&self, key: Key) -> impl Iterator<Item = &Name> {
         self.aliases.get(&key).into_iter().flatten()
     }
@@ -179,6 +160,8 @@ impl<'a> Judge<'a> {
     pub fn take_losses(&mut self, cluster: ClusterId, chain: &Chain, earliest: Lsn, limit: usize) -> Vec<Loss> {
         let mut findings = self.take_matches();
         findings.retain(|finding| finding.before >= earliest);
+        let long_runs = std::mem::take(&mut self.long_runs);
+        self.runs = Runs::default();
         let loss = |group: &mut [Finding]| {
             group.sort_by_key(|finding| (finding.kind, finding.key));
             Loss {
@@ -188,6 +171,13 @@ impl<'a> Judge<'a> {
                 xid: group[0].xid,
                 objects: group.iter().take(OBJECTS_MAX).map(|finding| self.describe(finding)).collect(),
                 objects_left_out: group.len().saturating_sub(OBJECTS_MAX) as u64,
+                run: group[0].run.and_then(|first| long_runs.get_key_value(&first)).map(
+                    |(first, &(began, transactions))| LossRun {
+                        first: LossId(chain.ending(*first)),
+                        began,
+                        transactions,
+                    },
+                ),
             }
         };
         findings.chunk_by_mut(|one, next| one.before == next.before).rev().take(limit).map(loss).collect()
@@ -206,40 +196,12 @@ impl<'a> Judge<'a> {
             rows: (finding.rows > 0).then_some(finding.rows),
             parents: finding.names.iter().skip(1).map(|(_, name)| name.qualified()).collect(),
             other_names: others.map(Name::qualified).collect(),
+            part: finding.part.clone(),
+            is_made_by_run: finding.is_made_by_run,
         }
     }
 }
 
 fn name_of_schema(row: &Row) -> Name {
     Name { schema: row.name.clone(), table: String::new() }
-}
-
-/// The drops, truncations and rewrites, each with the old row and its estimated rows.
-fn calc_definitions(commit: &Commit) -> Vec<(LossKind, Key, &Row, u64)> {
-    // A rewrite fills the file of a transient table, which has that table's OID as its number. A move changes the tablespace.
-    let added = || commit.versions.iter().filter(|version| version.is_added);
-    let filled: BTreeSet<u32> =
-        added().filter(|version| version.row.rewrites != 0).map(|version| version.key.oid).collect();
-    let is_emptied = |version: &Row, old: &Row| {
-        version.file != old.file && version.tablespace == old.tablespace && !filled.contains(&version.file)
-    };
-    let old_row = |key: &Key| commit.changed.get(key).and_then(|(old, _)| old.as_ref());
-    let emptied = added().filter(|version| old_row(&version.key).is_some_and(|old| is_emptied(&version.row, old)));
-    let emptied: BTreeSet<Key> = emptied.map(|version| version.key).collect();
-
-    let mut found = Vec::new();
-    for (&key, (old, new)) in &commit.changed {
-        let Some(old) = old else { continue };
-        let kind = match (key.catalog, new) {
-            (PG_DATABASE, None) => LossKind::DropDatabase,
-            (PG_NAMESPACE, None) if !old.name.starts_with("pg_") => LossKind::DropSchema,
-            _ if !old.is_table(key) => continue,
-            (_, None) => LossKind::DropTable,
-            _ if emptied.contains(&key) => LossKind::Truncate,
-            (_, Some(new)) if new.file != old.file => LossKind::Rewrite,
-            _ => continue,
-        };
-        found.push((kind, key, old, old.estimated_rows));
-    }
-    found
 }

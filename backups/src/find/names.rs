@@ -31,6 +31,11 @@ impl Key {
     }
 }
 
+/// A column of the type `name`.
+pub fn read_name(data: &[u8], at: usize) -> Option<String> {
+    Some(String::from_utf8_lossy(data.get(at..at + 64)?.split(|byte| *byte == 0).next()?).into_owned())
+}
+
 /// A row of any of the catalogs. The fields between `name` and `is_invalid` are those of `pg_class`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Row {
@@ -55,7 +60,7 @@ impl Row {
         if let PG_INDEX | PG_INHERITS = catalog {
             return Some((Key { owner: number_at(data, 4)?, ..key }, Self::default()));
         }
-        let name = String::from_utf8_lossy(data.get(4..68)?.split(|byte| *byte == 0).next()?).into_owned();
+        let name = read_name(data, 4)?;
         let added = if majors::RELALLFROZEN.is_in(major) { 4 } else { 0 };
         let row = match catalog {
             PG_CLASS => Self {
@@ -80,7 +85,12 @@ impl Row {
 
     /// A user's plain or partitioned table.
     pub fn is_table(&self, key: Key) -> bool {
-        key.oid >= FIRST_USER_OID && matches!(self.kind, b'r' | b'p') && !self.is_temporary && self.rewrites == 0
+        self.is_lasting(key) && matches!(self.kind, b'r' | b'p')
+    }
+
+    /// A user's relation of any kind that is neither temporary nor transient.
+    pub fn is_lasting(&self, key: Key) -> bool {
+        key.catalog == PG_CLASS && key.oid >= FIRST_USER_OID && !self.is_temporary && self.rewrites == 0
     }
 
     /// The file and the catalog, if this row of `pg_class` names a file that holds one of the catalogs or is about to.
@@ -149,6 +159,12 @@ impl Names {
 
     pub fn owner_of(&self, file: Relation) -> Option<Key> {
         self.by_file.get(&file).map(|oid| Key::new(file.database, PG_CLASS, *oid))
+    }
+
+    pub fn table_of_index(&self, index: Key) -> Option<Key> {
+        let first = Key { catalog: PG_INDEX, ..index };
+        let (key, _) = self.rows.range(first..=Key { owner: u32::MAX, ..first }).next()?;
+        Some(Key { oid: key.owner, ..index })
     }
 
     /// The name of a database or a schema, or else its OID.

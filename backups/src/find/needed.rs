@@ -50,7 +50,8 @@ pub fn needed_files(
     }
     let Some(mut replay) = begun? else { return Ok(None) };
     let mut left_out = BTreeSet::<Relation>::new();
-    let walk = Walk { archive, catalog, wal: &run.between(backup.start, stop), progress };
+    let wal = run.between(backup.start, tables.at.unwrap_or(stop));
+    let walk = Walk { archive, catalog, wal: &wal, progress, exact: Default::default() };
     let walked = walk.run(&mut replay, &mut |names, commit| {
         left_out.extend(commit.dropped.iter().filter(|relation| relation.file >= FIRST_USER_OID));
         for (key, _) in commit.changed.iter().filter(|(key, (_, new))| key.catalog == PG_DATABASE && new.is_none()) {
@@ -68,8 +69,12 @@ pub fn needed_files(
                 tables.schemas.contains(&name.schema) || tables.tables.iter().any(|asked| name.is_called(asked))
             })
         };
-        let is_wanted =
-            |key: Key| is_chosen && (tables.is_whole_database || names.lineage(key).into_iter().any(is_named));
+        let is_numbered = |key: Key| {
+            tables.numbers.contains(&key.oid) || names.get(key).is_some_and(|row| tables.numbers.contains(&row.file))
+        };
+        let is_wanted = |key: Key| {
+            is_chosen && (tables.is_whole_database || is_numbered(key) || names.lineage(key).into_iter().any(is_named))
+        };
         let others = calc_files(names, database.oid, &|key| !is_wanted(key));
         left_out.extend(&others);
         // A number may be in use again, or in two tablespaces.

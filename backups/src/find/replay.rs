@@ -4,13 +4,14 @@
 //! on, each change waits under its transaction until the commit.
 
 use super::names::{FIRST_USER_OID, Key, Names, Row};
+use super::parts::{Part, read_part};
 use super::stored::{CatalogFiles, Stored};
 use super::tuples::{Effect, FROZEN, File, NEVER};
 use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
-use crate::wal::extract::{CATALOGS, Counted, Kept, PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE};
+use crate::wal::extract::{CATALOGS, Counted, Kept, PARTS, PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE};
 use crate::wal::file_map::{mapped_catalog, read_map};
 use crate::wal::layout::{
     Block, COMMIT, COMMIT_PREPARED, DATABASE, Outcome, Parts, RELATION_MAP, Relation, STANDBY, TRANSACTION, number_at,
@@ -43,19 +44,25 @@ pub struct Version {
 struct Pending {
     versions: Vec<Version>,
     counts: Vec<Counted>,
+    parts: Vec<Part>,
 }
 
 pub struct Commit {
     pub xid: u32,
+    /// With those of its subtransactions.
+    pub xids: Vec<u32>,
     pub at: Moment,
     /// Of its record.
     pub begin: Lsn,
+    pub end: Lsn,
     /// Rows of catalogs, before and after.
     pub changed: BTreeMap<Key, (Option<Row>, Option<Row>)>,
     /// The steps between the two.
     pub versions: Vec<Version>,
     pub counts: Vec<Counted>,
     pub dropped: Vec<Relation>,
+    /// In the order of their changes within each subtransaction.
+    pub parts: Vec<Part>,
 }
 
 pub type OnCommit<'a> = &'a mut dyn FnMut(&Names, &Commit);
@@ -79,6 +86,8 @@ pub struct Replay<'a> {
     pub templates: BTreeSet<u32>,
     /// The first record that could not be followed. Later names may be wrong.
     pub unsure_from: Option<Lsn>,
+    /// The first complete list of running transactions. A hot standby takes no query before it.
+    pub snapshot_at: Option<Lsn>,
     /// Counts the changes of [`Self::moved_catalogs`].
     pub moves: u64,
     /// When it grows, the replay needs the WAL from the beginning again. It has shown no commit yet.
@@ -112,6 +121,7 @@ impl<'a> Replay<'a> {
             names: Names::default(),
             templates: BTreeSet::new(),
             unsure_from: None,
+            snapshot_at: None,
             moves: 0,
             rewinds: 0,
         })
@@ -139,7 +149,7 @@ impl<'a> Replay<'a> {
         self.position = record.begin;
         let mut blocks = Vec::<Block>::new();
         let followed = match Parts::split(&record.bytes, &mut |block| blocks.push(block)) {
-            Some(parts) if parts.manager == TRANSACTION => self.on_outcome(&parts, on_commit)?,
+            Some(parts) if parts.manager == TRANSACTION => self.on_outcome(&parts, record.end, on_commit)?,
             Some(parts) => self.redo(&parts, &blocks),
             None => None,
         };
@@ -239,6 +249,8 @@ impl<'a> Replay<'a> {
             // No transaction before the oldest running one commits any more. After a crash it has no abort either.
             STANDBY => {
                 let oldest = number_at(record.main, 16)?;
+                let lacks_subtransactions = *record.main.get(8)? != 0;
+                self.snapshot_at = self.snapshot_at.or((!lacks_subtransactions).then_some(self.position));
                 self.pending.retain(|xid, _| !precedes(*xid, oldest));
                 Some(())
             }
@@ -277,6 +289,14 @@ impl<'a> Replay<'a> {
         // A commit may have dropped the file since the record was extracted.
         let Some(file) = self.catalogs.files.get_mut(&relation) else { return Some(()) };
         let (catalog, major) = (file.catalog, self.major);
+        if PARTS.contains(&catalog) {
+            // No name of a table depends on these, so a record that cannot be followed leaves the other results certain.
+            let effect = file.redo(record, blocks).unwrap_or_default();
+            if let Some(part) = read_part(relation.database, catalog, major, &effect) {
+                self.pending.entry(record.xid).or_default().parts.push(part);
+            }
+            return Some(());
+        }
         let Effect { removed, added, overwritten } = file.redo(record, blocks)?;
         let parse = |data: &[u8]| Row::parse(relation.database, catalog, major, data);
         let is_delete = added.is_none();
@@ -314,7 +334,7 @@ impl<'a> Replay<'a> {
         Some(())
     }
 
-    fn on_outcome(&mut self, record: &Parts<'_>, on_commit: OnCommit<'_>) -> Result<Option<()>> {
+    fn on_outcome(&mut self, record: &Parts<'_>, end: Lsn, on_commit: OnCommit<'_>) -> Result<Option<()>> {
         let Some(outcome) = Outcome::read(record) else { return Ok(None) };
         let dropped: Vec<Relation> = outcome.dropped().collect();
         for relation in &dropped {
@@ -326,12 +346,14 @@ impl<'a> Replay<'a> {
             _ => return Ok(Some(())),
         };
         let Some(xid) = xid else { return Ok(None) };
-        let (mut versions, mut counts) = (Vec::new(), Vec::new());
-        for xid in std::iter::once(xid).chain(outcome.subtransactions()) {
+        let (mut versions, mut counts, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+        let xids = Vec::from_iter(std::iter::once(xid).chain(outcome.subtransactions()));
+        for &xid in &xids {
             self.committed.extend(outcome.changes_catalogs().then_some(xid));
             if let Some(mut pending) = self.pending.remove(&xid) {
                 versions.append(&mut pending.versions);
                 counts.append(&mut pending.counts);
+                parts.append(&mut pending.parts);
             }
         }
         if self.consistent_at.is_some() {
@@ -340,7 +362,7 @@ impl<'a> Replay<'a> {
         versions.sort_by_key(|version| (version.key, version.order));
         let changed = versions.chunk_by(|one, next| one.key == next.key).map(|steps| self.calc_change(steps)).collect();
         let at = Moment(outcome.stamp.saturating_add(POSTGRES_EPOCH_US));
-        let commit = Commit { xid, at, begin: self.position, changed, versions, counts, dropped };
+        let commit = Commit { xid, xids, at, begin: self.position, end, changed, versions, counts, dropped, parts };
         on_commit(&self.names, &commit);
         for (key, (old, new)) in commit.changed {
             let exists = (old.is_some(), new.is_some());
@@ -349,7 +371,11 @@ impl<'a> Replay<'a> {
                 self.names.remove_database(key.oid);
                 self.names.doomed.remove(&key.oid);
                 let used = if exists.1 { self.read_rows(key.oid)? } else { Vec::new() };
-                self.catalogs.files.retain(|relation, _| relation.database != key.oid || used.contains(relation));
+                self.catalogs.files.retain(|relation, file| {
+                    relation.database != key.oid
+                        || used.contains(relation)
+                        || (exists.1 && PARTS.contains(&file.catalog))
+                });
             }
         }
         Ok(Some(()))

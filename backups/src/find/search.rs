@@ -8,9 +8,11 @@ use crate::damage::{DETOURS_MAX, Damage};
 use crate::error::{Error, Result};
 use crate::lineage::UPGRADES_MAX;
 use crate::repository::Archive;
+use crate::wal::piece::Span;
 use crate::work::Progress;
 use pgstead_types::Lsn;
-use pgstead_types::backups::{LossFilter, Losses, Restorable};
+use pgstead_types::backups::{LossFilter, Losses, ROWS_LEAST, Restorable};
+use std::ops::Range;
 
 /// Lists at most `limit` losses. A restore can stop before each of them.
 pub fn find_losses(
@@ -95,7 +97,9 @@ impl Search<'_> {
             let starts = &starts[..beyond.unwrap_or(starts.len()).max(1)];
             let start = starts[starts.iter().rposition(|start| Some(start.finished) < since).unwrap_or(0)];
             let mut replay = Replay::begin(archive, catalog, start)?;
-            let walk = Walk { archive, catalog, wal: &run.between(start.start, stop), progress: self.progress };
+            let wal = run.between(start.start, stop);
+            let walk =
+                Walk { archive, catalog, wal: &wal, progress: self.progress, exact: calc_exact(self.filter, &wal) };
             walk.run(&mut replay, &mut |names, commit| self.judge.on_commit(names, commit))?;
             let room = self.limit.saturating_add(1).saturating_sub(self.found.losses.len());
             self.found.losses.extend(self.judge.take_losses(archive.cluster, &catalog.chain, start.end.lsn, room));
@@ -107,4 +111,15 @@ impl Search<'_> {
         }
         Ok(())
     }
+}
+
+/// The WAL with the commits of the searched time, if the search asks for changes that are too small for the index.
+fn calc_exact(filter: &LossFilter, wal: &[Span]) -> Range<Lsn> {
+    let has_the_time = |span: &&Span| {
+        span.piece
+            .times
+            .is_some_and(|(first, last)| filter.since <= Some(last) && filter.until.is_none_or(|until| first <= until))
+    };
+    let mut spans = wal.iter().filter(|_| filter.rows_min.is_some_and(|rows| rows < ROWS_LEAST)).filter(has_the_time);
+    spans.next().map(|first| first.from..spans.next_back().unwrap_or(first).to).unwrap_or_default()
 }

@@ -8,8 +8,8 @@ use crate::base_format::pages::PAGE;
 use crate::delta::Origin;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
-use crate::wal::extract::{CATALOGS, PG_CLASS};
-use crate::wal::file_map::{MAP_FILE, mapped_catalog, read_map};
+use crate::wal::extract::{CATALOGS, PARTS, PG_ATTRIBUTE, PG_CLASS};
+use crate::wal::file_map::{MAP_FILE, file_of, mapped_catalog, read_map};
 use crate::wal::layout::Relation;
 use crate::work::each;
 use pgstead_types::Bytes;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 /// A file of `pg_xact` has 32 pages, with two bits for each transaction.
 const XIDS_PER_FILE: u32 = 32 * 4 * PAGE as u32;
 const COMMITTED: u8 = 1;
-/// A search holds them in the memory of the controller. This is enough for a million relations.
+/// A search holds them in the memory of the controller. This is enough for a million relations, without their parts.
 const CATALOGS_MAX: Bytes = Bytes(512 << 20);
 
 /// The files that hold catalogs.
@@ -75,9 +75,10 @@ impl<'a> Stored<'a> {
         let database = |slice: &Slice| logged_relation(&format!("{}0", slice.path.strip_suffix(MAP_FILE)?));
         let maps: Vec<_> =
             self.index.slices.iter().filter_map(|slice| Some((database(slice)?.database, slice))).collect();
-        let mut found = CatalogFiles::default();
+        let (mut found, mut moved) = (CatalogFiles::default(), known.clone());
         for (database, map) in each(&maps, |(database, slice)| Ok((*database, self.read(slice)?)))? {
             found.mapped.extend(read_map(database, &map).map(|file| (database, file)));
+            moved.extend(file_of(PG_ATTRIBUTE, &map).map(|file| (Relation { database, file }, PG_ATTRIBUTE)));
         }
         let mapped = |relation: Relation| {
             let is_mapped = found.mapped.get(&relation.database) == Some(&relation.file);
@@ -87,7 +88,6 @@ impl<'a> Stored<'a> {
         found.files = self.read_files(&mapped)?;
 
         // Dead rows count too: a rewrite may be under way.
-        let mut moved = known.clone();
         for (relation, file) in found.files.iter().filter(|(_, file)| file.catalog == PG_CLASS) {
             let rows = file.tuples().filter_map(|tuple| Row::parse(relation.database, PG_CLASS, major, &tuple.data));
             moved.extend(rows.filter_map(|(key, row)| row.catalog_file(key)));
@@ -106,8 +106,14 @@ impl<'a> Stored<'a> {
             let relation = logged_relation(&slice.path)?;
             Some((relation, catalog_in(relation)?, first_block(&slice.path)? + slice.offset / PAGE as u64, slice))
         });
-        let wanted: Vec<_> = wanted.collect();
-        let size = Bytes(wanted.iter().fold(0, |sum, (.., slice)| slice.length.saturating_add(sum)));
+        let mut wanted: Vec<_> = wanted.collect();
+        let size_of = |all: &[(Relation, u32, u64, &Slice)]| {
+            Bytes(all.iter().fold(0, |sum, (.., slice)| slice.length.saturating_add(sum)))
+        };
+        if size_of(&wanted) > CATALOGS_MAX {
+            wanted.retain(|(_, catalog, ..)| !PARTS.contains(catalog));
+        }
+        let size = size_of(&wanted);
         if size > CATALOGS_MAX {
             return Err(Error::Refused(format!(
                 "the catalogs in the backup take {size}, and a search reads at most {CATALOGS_MAX}; choose a time with --at"

@@ -3,8 +3,9 @@
 //! The layouts are those of Postgres' `bufpage.h`, `htup_details.h` and `heapam_xlog.h`. Versions 15 to 18 agree on these parts.
 
 use super::image::restore_page;
+use crate::wal::extract::PG_ATTRIBUTE;
 use crate::wal::layout::{
-    Block, DELETE, Fields, HEAP, HEAP2, HOT_UPDATE, IN_PLACE, INSERT, Parts, UPDATE, length_at, number_at,
+    Block, DELETE, Fields, HEAP, HEAP2, HOT_UPDATE, IN_PLACE, INSERT, MULTI_INSERT, Parts, UPDATE, length_at, number_at,
 };
 use std::collections::BTreeMap;
 
@@ -22,9 +23,6 @@ const XMIN_INVALID: usize = 0x0200;
 const XMAX_COMMITTED: usize = 0x0400;
 const XMAX_INVALID: usize = 0x0800;
 const XMAX_IS_MULTI: usize = 0x1000;
-/// In a record's header.
-const INITIALIZES_PAGE: u8 = 0x80;
-const MULTI_INSERT: u8 = 0x50;
 /// Flags of an update: the new tuple begins, or ends, like the old one.
 const HAS_PREFIX: u8 = 0x20;
 const HAS_SUFFIX: u8 = 0x40;
@@ -116,7 +114,8 @@ impl File {
                 }
                 effect.overwritten = Some(tuple.data.clone());
             }
-            // Postgres fills only other catalogs this way.
+            (HEAP2, MULTI_INSERT) if self.catalog == PG_ATTRIBUTE => effect.added = self.add_several(record, first)?,
+            // Postgres fills no other of these catalogs this way.
             (HEAP2, MULTI_INSERT) => return None,
             _ => {}
         }
@@ -127,6 +126,25 @@ impl File {
         let tuple = self.tuple(block, line)?;
         tuple.xmax = record.xid;
         Some(tuple.data.clone())
+    }
+
+    /// Returns the last tuple.
+    fn add_several(&mut self, record: &Parts<'_>, block: &Block) -> Option<Option<Vec<u8>>> {
+        let (lines, page) = (record.inserted_lines()?, self.pages.entry(block.number).or_default());
+        if block.image.is_none() {
+            if record.initializes_page() {
+                page.clear();
+            }
+            let (tuples, mut at) = (record.payload.get(block.data.clone())?, 0_usize);
+            for line in &lines {
+                // Each has a header of 7 bytes, with its length first and the size of the tuple's header last.
+                let (length, header_bytes) = (length_at(tuples, at)?, usize::from(*tuples.get(at + 6)?));
+                let data = tuples.get(at + 7..at + 7 + length)?.get(header_bytes.checked_sub(TUPLE_HEADER)?..)?;
+                page.insert(*line, Tuple { xmin: record.xid, xmax: NEVER, data: data.to_vec() });
+                at = (at + 7 + length).next_multiple_of(2);
+            }
+        }
+        Some(lines.last().and_then(|line| page.get(line)).map(|tuple| tuple.data.clone()))
     }
 
     fn add(&mut self, record: &Parts<'_>, block: &Block, line: usize, flags: u8, old: &[u8]) -> Option<Vec<u8>> {
@@ -140,7 +158,7 @@ impl File {
         fields.skip(usize::from(header_bytes).checked_sub(TUPLE_HEADER)?)?;
         let data = [old.get(..prefix)?, fields.0, &old[old.len().checked_sub(suffix)?..]].concat();
         let page = self.pages.entry(block.number).or_default();
-        if record.info & INITIALIZES_PAGE != 0 {
+        if record.initializes_page() {
             page.clear();
         }
         page.insert(line, Tuple { xmin: record.xid, xmax: NEVER, data: data.clone() });

@@ -4,7 +4,7 @@ use super::replay::{OnCommit, Replay};
 use crate::catalog::Catalog;
 use crate::error::Result;
 use crate::repository::Archive;
-use crate::wal::extract::{Extract, Extractor, Kept};
+use crate::wal::extract::{Extract, Extractor, Kept, PARTS};
 use crate::wal::index::Indexed;
 use crate::wal::layout::Relation;
 use crate::wal::piece::Span;
@@ -23,6 +23,8 @@ pub struct Walk<'a> {
     /// WAL without a gap, from the start of a backup on.
     pub wal: &'a [Span],
     pub progress: &'a Progress,
+    /// The replay sees every commit in this range, so the index is not used there.
+    pub exact: Range<Lsn>,
 }
 
 impl Walk<'_> {
@@ -78,7 +80,7 @@ impl Walk<'_> {
         for indexed in index {
             let Some((_, part)) = parts.iter().find(|(timeline, _)| *timeline == indexed.timeline) else { continue };
             let range = indexed.from.max(part.start).max(at)..indexed.to.min(part.end).min(last.to);
-            if !range.is_empty() {
+            if !range.is_empty() && !self.is_exact(&range) {
                 steps.extend(self.spans(at..range.start).map(|span| (span.from..span.to, None)));
                 at = range.end;
                 steps.push((range, Some(indexed)));
@@ -86,6 +88,10 @@ impl Walk<'_> {
         }
         steps.extend(self.spans(at..last.to).map(|span| (span.from..span.to, None)));
         steps
+    }
+
+    fn is_exact(&self, range: &Range<Lsn>) -> bool {
+        range.start < self.exact.end && self.exact.start < range.end
     }
 
     fn spans(&self, range: Range<Lsn>) -> impl Iterator<Item = Span> {
@@ -126,6 +132,7 @@ impl Walk<'_> {
             let within = (from.0 - piece.from.0) as usize..(to.0 - piece.from.0) as usize;
             let mut records = Records::new(&bytes[within], from, self.catalog.chain.segment_size);
             let mut extractor = Extractor::new(from, None, moved.clone());
+            extractor.keeps_all_commits = self.is_exact(&(from..to));
             while let Some(record) = records.next() {
                 extractor.on_record(&record, records.last_bytes());
             }
@@ -137,4 +144,5 @@ impl Walk<'_> {
 
 fn lacks(skipped: &[Relation], moved: &BTreeSet<Relation>) -> bool {
     moved.iter().any(|relation| skipped.binary_search(relation).is_ok())
+        || skipped.iter().any(|relation| PARTS.contains(&relation.file))
 }

@@ -11,10 +11,12 @@ mod settings;
 mod shortcut;
 pub mod snapshot;
 mod wal_files;
+mod without_locks;
 
 pub use journal::Unfinished;
 pub use settings::FetchedSettings;
 pub use shortcut::Shortcut;
+pub use wal_files::Locks;
 
 use crate::base_format::manifest::{Index, Manifest};
 use crate::base_format::pack::Batch;
@@ -29,7 +31,7 @@ use crate::wal::records::{Kind, Record, Records};
 use crate::work::{Progress, each};
 use folder::Folder;
 use journal::{Journal, Step};
-use pgstead_types::backups::NeededTables;
+use pgstead_types::backups::{NeededTables, STANDBY_LIMITS_FILE};
 use pgstead_types::{BackupId, Bytes, Lsn, Position};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -49,6 +51,8 @@ pub struct Limits {
     pub only: Option<NeededTables>,
     /// The space that the restore may take. `None` if the controller has already checked the pool's free space.
     pub room: Option<Bytes>,
+    /// Without locks, the directory also gets a [`STANDBY_LIMITS_FILE`].
+    pub locks: Locks,
 }
 
 /// Like [`restore`], but it may leave out the pages of tables. A [`Shortcut`] in the directory then names their files.
@@ -61,7 +65,12 @@ pub fn restore_within(
     into: &Path,
     progress: &Progress,
 ) -> Result<()> {
-    write_directory(archive, backup, stop, limits, into, progress, &|_, _, _| Ok(()))
+    write_directory(archive, backup, stop, limits, into, progress, &|folder, _, parameters| match parameters
+        .filter(|_| limits.locks == Locks::Removed)
+    {
+        Some(parameters) => folder.put(STANDBY_LIMITS_FILE, parameters.standby_limits().as_bytes()),
+        None => Ok(()),
+    })
 }
 
 /// Like [`restore`], and writes a `postgresql.conf` with which plain Postgres can replay the WAL. `spec` is the cluster's spec at
@@ -87,7 +96,7 @@ fn write_directory<T>(
     archive: &Archive,
     backup: BackupId,
     stop: Position,
-    Limits { only, room }: &Limits,
+    limits: &Limits,
     into: &Path,
     progress: &Progress,
     configure: Configure<'_, T>,
@@ -98,12 +107,14 @@ fn write_directory<T>(
         return Err(Error::NeedsOlderBackup { why, older });
     }
     // The restore itself explains damage, or finds a way around it.
-    let needed =
-        only.as_ref().map(|tables| if_intact(needed_files(archive, &catalog, backup, stop.lsn, tables, progress)));
+    let needed = limits
+        .only
+        .as_ref()
+        .map(|tables| if_intact(needed_files(archive, &catalog, backup, stop.lsn, tables, progress)));
     let mut needed = needed.transpose()?.flatten().flatten();
     loop {
         let error =
-            match restore_once(archive, &catalog, (backup, needed.as_ref(), *room), stop, into, progress, configure) {
+            match restore_once(archive, &catalog, (backup, needed.as_ref(), limits), stop, into, progress, configure) {
                 Ok(Some(configured)) => return Ok(configured),
                 Ok(None) => {
                     needed = None;
@@ -135,7 +146,7 @@ pub fn discard_unfinished(folder: &Path, progress: &Progress) -> Result<()> {
 fn restore_once<T>(
     archive: &Archive,
     catalog: &Catalog,
-    (backup, needed, room): (BackupId, Option<&NeededFiles>, Option<Bytes>),
+    (backup, needed, limits): (BackupId, Option<&NeededFiles>, &Limits),
     stop: Position,
     into: &Path,
     progress: &Progress,
@@ -188,7 +199,7 @@ fn restore_once<T>(
     let total = Bytes(sizes.map(|size| size.0).sum());
     // The replay may add as much as the WAL has.
     let takes = Bytes(total.0 + stop.lsn.bytes_since(backup.start).0);
-    if let Some(room) = room.filter(|room| *room < takes) {
+    if let Some(room) = limits.room.filter(|room| *room < takes) {
         return Err(Error::Refused(format!(
             "the copy needs {takes}, and its pool can spare {room}; make room there, or cordon that node"
         )));
@@ -204,7 +215,7 @@ fn restore_once<T>(
         journal.on_done(Step::Frame(batch.first()))
     };
     let write_span = |span: &Span| {
-        let found = write_wal(archive, chain, span, backup.start..stop.lsn, &folder)?;
+        let found = write_wal(archive, chain, span, backup.start..stop.lsn, limits.locks, &folder)?;
         journal.on_done(Step::Wal(span.from)).map(|()| found)
     };
     match each(&batches, write_pages).and_then(|_| each(&wal, write_span)) {

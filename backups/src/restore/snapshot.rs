@@ -4,7 +4,7 @@
 
 use super::folder::Folder;
 use super::shortcut::Shortcut;
-use super::wal_files::{segment_files, write_wal};
+use super::wal_files::{Locks, segment_files, write_wal};
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::repository::Archive;
@@ -58,7 +58,7 @@ pub fn restore_on_snapshot(
     folder.clear_wal()?;
     segment_files(chain, begin..stop.lsn).iter().try_for_each(|(name, size)| folder.create(name, *size).map(drop))?;
     progress.begin(stop.lsn.bytes_since(begin));
-    let inspected = each(&wal, |span| write_wal(archive, chain, span, start..stop.lsn, &folder))?;
+    let inspected = each(&wal, |span| write_wal(archive, chain, span, start..stop.lsn, Locks::Kept, &folder))?;
     if inspected.iter().any(|found| found.copies_database) {
         return Err(Error::Refused("its WAL copies a database's files, so a replay could not be repeated".into()));
     }

@@ -2,6 +2,7 @@
 
 use super::folder::Folder;
 use super::replayed::{Inspected, inspect};
+use super::without_locks::remove_locks;
 use crate::error::Result;
 use crate::repository::Archive;
 use crate::wal::chain::Chain;
@@ -16,15 +17,27 @@ pub fn segment_files(chain: &Chain, wal: Range<Lsn>) -> Vec<(String, u64)> {
     chain.by_segment(wal).map(file).collect()
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Locks {
+    #[default]
+    Kept,
+    /// For a hot standby that is read only between the steps of its replay.
+    Removed,
+}
+
 /// `replay` is all WAL that Postgres will replay.
 pub fn write_wal(
     archive: &Archive,
     chain: &Chain,
     span: &Span,
     replay: Range<Lsn>,
+    locks: Locks,
     folder: &Folder<'_>,
 ) -> Result<Inspected> {
-    let bytes = span.piece.read(archive)?;
+    let mut bytes = span.piece.read(archive)?;
+    if locks == Locks::Removed {
+        remove_locks(&mut bytes, span.piece.from, chain.segment_size);
+    }
     let offset = |lsn: Lsn| (lsn.0 - span.piece.from.0) as usize;
     let found = inspect(&bytes[offset(span.from)..offset(span.to)], span.from, replay.start, chain.segment_size)?;
     for part in chain.by_segment(span.from..span.to) {

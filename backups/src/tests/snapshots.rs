@@ -102,7 +102,7 @@ fn a_copy_without_room_is_refused_before_it_takes_any() {
     let ((world, backup), into, progress) = (backed_up(), folder(), Progress::default());
     let stop = world.send().unwrap();
     let within = |room| {
-        let limits = Limits { only: None, room: Some(pgstead_types::Bytes(room)) };
+        let limits = Limits { room: Some(pgstead_types::Bytes(room)), ..Limits::default() };
         restore_within(&world.archive, backup, stop, &limits, into.path(), &progress)
     };
     assert!(within(20_000).unwrap_err().to_string().contains("make room"));

@@ -1,4 +1,4 @@
-//! The little that a search for losses needs of some WAL: the records of five catalogs, counts of deleted and updated rows, and the
+//! The little that a search for losses needs of some WAL: the records of ten catalogs, counts of deleted and updated rows, and the
 //! commits that matter. The sender runs this on every record, so the common path allocates nothing.
 
 use super::layout::{
@@ -17,7 +17,15 @@ pub const PG_DATABASE: u32 = 1262;
 pub const PG_INDEX: u32 = 2610;
 pub const PG_INHERITS: u32 = 2611;
 pub const PG_NAMESPACE: u32 = 2615;
-pub const CATALOGS: [u32; 5] = [PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE];
+pub const PG_ATTRIBUTE: u32 = 1249;
+pub const PG_ATTRDEF: u32 = 2604;
+pub const PG_CONSTRAINT: u32 = 2606;
+pub const PG_TRIGGER: u32 = 2620;
+pub const PG_POLICY: u32 = 3256;
+/// The catalogs with the parts of tables. An index that version 1.0.0 has written lacks their records.
+pub const PARTS: [u32; 5] = [PG_ATTRIBUTE, PG_ATTRDEF, PG_CONSTRAINT, PG_TRIGGER, PG_POLICY];
+pub const CATALOGS: [u32; 10] =
+    [PG_CLASS, PG_DATABASE, PG_INDEX, PG_INHERITS, PG_NAMESPACE, PARTS[0], PARTS[1], PARTS[2], PARTS[3], PARTS[4]];
 
 /// Flags of a delete: it takes back the insert of an `ON CONFLICT`; it is an update that moves the row to another partition.
 const IS_SPECULATIVE: u8 = 0x08;
@@ -99,6 +107,8 @@ pub struct Extractor {
     moved: BTreeSet<Relation>,
     /// Every transaction that has changed rows before `extract.from` precedes this id. While it is unknown, every commit is kept.
     horizon: Option<u32>,
+    /// Keeps the commits of small transactions too.
+    pub keeps_all_commits: bool,
     /// The counts of open transactions, by their id.
     open: Vec<Vec<Counted>>,
     /// Some of `extract.skipped`, by their number.
@@ -108,7 +118,14 @@ pub struct Extractor {
 impl Extractor {
     pub fn new(from: Lsn, horizon: Option<u32>, moved: BTreeSet<Relation>) -> Self {
         let extract = Extract { from, to: from, ..Extract::default() };
-        Self { extract, moved, horizon, open: vec![Vec::new(); SLOTS], noted: vec![None; SLOTS] }
+        Self {
+            extract,
+            moved,
+            horizon,
+            keeps_all_commits: false,
+            open: vec![Vec::new(); SLOTS],
+            noted: vec![None; SLOTS],
+        }
     }
 
     pub fn on_record(&mut self, record: &Record, bytes: &[u8]) {
@@ -179,7 +196,7 @@ impl Extractor {
             });
         }
         let may_be_many = rows >= ROWS_LEAST || self.horizon.is_none_or(|horizon| precedes(parts.xid, horizon));
-        if parts.kind() == COMMIT && may_be_many {
+        if parts.kind() == COMMIT && (may_be_many || self.keeps_all_commits) {
             return Some(true);
         }
         counts.truncate(first);

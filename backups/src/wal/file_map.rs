@@ -19,9 +19,13 @@ pub fn mapped_catalog(database: u32) -> u32 {
 
 /// The file of [`mapped_catalog`], from the contents of `pg_filenode.map` (Postgres' `relmapper.c`).
 pub fn read_map(database: u32, map: &[u8]) -> Option<u32> {
+    file_of(mapped_catalog(database), map)
+}
+
+pub fn file_of(catalog: u32, map: &[u8]) -> Option<u32> {
     let mut fields = Fields(map);
     fields.number().filter(|magic| *magic == MAP_MAGIC)?;
-    number_at(fields.list(8)?.chunks(8).find(|pair| number_at(pair, 0) == Some(mapped_catalog(database)))?, 4)
+    number_at(fields.list(8)?.chunks(8).find(|pair| number_at(pair, 0) == Some(catalog))?, 4)
 }
 
 /// The mapped catalogs of a data directory that `VACUUM FULL` has moved. One that is left out only makes a search slower.

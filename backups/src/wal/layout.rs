@@ -26,7 +26,10 @@ pub const DELETE: u8 = 0x10;
 pub const UPDATE: u8 = 0x20;
 pub const HOT_UPDATE: u8 = 0x40;
 pub const IN_PLACE: u8 = 0x70;
-/// A kind of record of [`STANDBY`].
+/// A kind of record of [`HEAP2`].
+pub const MULTI_INSERT: u8 = 0x50;
+/// Kinds of records of [`STANDBY`].
+pub const LOCK: u8 = 0x00;
 pub const RUNNING_TRANSACTIONS: u8 = 0x10;
 
 const BLOCK_ID_MAX: u8 = 32;
@@ -169,6 +172,17 @@ impl<'a> Parts<'a> {
         }
         let payload = fields.bytes(block_bytes).filter(|_| fields.0.len() == main_bytes)?;
         Some(Self { xid: number_at(&header, 4)?, manager: header[17], info: header[16], payload, main: fields.0 })
+    }
+
+    /// Whether a heap record begins with an empty page.
+    pub fn initializes_page(&self) -> bool {
+        self.info & 0x80 != 0
+    }
+
+    /// The lines that a [`MULTI_INSERT`] fills.
+    pub fn inserted_lines(&self) -> Option<Vec<usize>> {
+        let line = |at: usize| if self.initializes_page() { Some(at + 1) } else { length_at(self.main, 4 + 2 * at) };
+        (0..length_at(self.main, 2)?).map(line).collect()
     }
 
     /// For all managers but [`XLOG`].

@@ -9,6 +9,8 @@ const WAL_LEVEL_LOGICAL: u32 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Parameters {
     pub max_connections: u32,
+    pub max_worker_processes: u32,
+    pub max_wal_senders: u32,
     pub max_prepared_transactions: u32,
     pub max_locks_per_transaction: u32,
     pub is_wal_logical: bool,
@@ -30,6 +32,8 @@ impl Parameters {
         let number = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u32::from_le_bytes);
         Some(Self {
             max_connections: number(limits_at)?,
+            max_worker_processes: number(limits_at + 4)?,
+            max_wal_senders: number(limits_at + 8)?,
             max_prepared_transactions: number(limits_at + 12)?,
             max_locks_per_transaction: number(limits_at + 16)?,
             is_wal_logical: number(wal_level_at)? == WAL_LEVEL_LOGICAL,
@@ -37,10 +41,24 @@ impl Parameters {
         })
     }
 
+    /// The lines of a configuration file. A hot standby stops replaying if it has less.
+    pub fn standby_limits(self) -> String {
+        let limits = [
+            ("max_connections", self.max_connections),
+            ("max_worker_processes", self.max_worker_processes),
+            ("max_wal_senders", self.max_wal_senders),
+            ("max_prepared_transactions", self.max_prepared_transactions),
+            ("max_locks_per_transaction", self.max_locks_per_transaction),
+        ];
+        limits.map(|(name, value)| format!("{name} = {value}\n")).concat()
+    }
+
     /// A replay through both needs the greater limits, and ends with the later switches.
     pub fn followed_by(self, later: Self) -> Self {
         Self {
             max_connections: self.max_connections.max(later.max_connections),
+            max_worker_processes: self.max_worker_processes.max(later.max_worker_processes),
+            max_wal_senders: self.max_wal_senders.max(later.max_wal_senders),
             max_prepared_transactions: self.max_prepared_transactions.max(later.max_prepared_transactions),
             max_locks_per_transaction: self.max_locks_per_transaction.max(later.max_locks_per_transaction),
             ..later

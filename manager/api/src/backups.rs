@@ -84,10 +84,17 @@ pub struct RecoveryAsked {
     pub wanted: Wanted,
     /// If false, a drop in any database counts, and replaces the database of `wanted`.
     pub names_database: bool,
-    /// `None` for just before the newest drop.
-    pub target: Option<Target>,
+    pub target: RecoveryTarget,
     pub repository: Option<String>,
     pub dry_run: bool,
+}
+
+pub enum RecoveryTarget {
+    At(Target),
+    /// Just before the newest drop, or before its run.
+    BeforeDrop,
+    /// The accident itself replaces the database and the objects that are wanted.
+    Undo(pgstead_types::backups::Undone),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

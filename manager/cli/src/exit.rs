@@ -17,7 +17,7 @@ pub const EXIT_CODES: &str = "Exit codes:
   4    refused: it conflicts with the current state, or the token does not allow it
   5    no server can be reached, or the Raft group has no leader
   6    waited in vain; the work goes on
-  7    `apply --check` found differences
+  7    `apply --check` found differences, or `cluster recover` has committed and some remain
   130  interrupted; a started operation continues";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -67,6 +67,8 @@ pub const SLOT_SYNC: Since = Since(17);
 
 /// `initdb` enables checksums unless it gets `--no-data-checksums`.
 pub const CHECKSUMS_BY_DEFAULT: Since = Since(18);
+/// `pg_constraint` has `conenforced`, which moves `conrelid` by 4 bytes.
+pub const CONENFORCED: Since = Since(18);
 /// `idle_replication_slot_timeout`.
 pub const IDLE_SLOT_TIMEOUT: Since = Since(18);
 /// `max_active_replication_origins` limits the origins of subscriptions. Before, `max_replication_slots` did.

@@ -14,6 +14,9 @@ pub enum InstanceError {
     /// A request about a role, database or extension that cannot be met.
     #[error("{why}")]
     ObjectRefused { why: String },
+    /// Another session keeps a lock that a table recovery needs.
+    #[error("{why}")]
+    Blocked { why: String },
     #[error(
         "the path of the run directory {run_dir} is {length} bytes long; expected at most {}, because it holds \
          sockets",

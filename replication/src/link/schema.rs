@@ -28,7 +28,7 @@ pub async fn dump_schema(config: &InstanceConfig, asked: &DumpRequest) -> Result
     let directory = config.run_file(&format!("dump-{}", Tick::now().as_nanos()));
     let conninfo =
         write_conninfo(&asked.source, &directory, config.owner()).map_err(InstanceError::file("write", &directory))?;
-    let _credentials = Removed(directory);
+    let _credentials = atomic_files::RemovedOnDrop(directory);
     let fixed = "--schema-only --no-password --no-publications --no-subscriptions --no-tablespaces --no-security-labels \
         --no-blobs --encoding=UTF8 --lock-wait-timeout=60s --exclude-schema=pgstead_link_*";
     let anonymous = ["--no-owner", "--no-privileges"].into_iter().filter(|_| !asked.with_owners);
@@ -41,15 +41,6 @@ pub async fn dump_schema(config: &InstanceConfig, asked: &DumpRequest) -> Result
         Ok(output) => Ok(without_psql_commands(&output.stdout)),
         Err(RunError::Failed { stderr, .. }) => Err(obstacle(stderr)),
         Err(error) => Err(obstacle(error.to_string())),
-    }
-}
-
-/// Removes a directory when dropped, so that a cancelled dump leaves no password behind.
-struct Removed(std::path::PathBuf);
-
-impl Drop for Removed {
-    fn drop(&mut self) {
-        let _ = atomic_files::remove_directory(&self.0);
     }
 }
 

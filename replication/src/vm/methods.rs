@@ -167,6 +167,7 @@ methods! {
     Works try_start_restored() -> Done;
     Works load_objects(order: ref LoadOrder; progress) -> Done<Loaded>;
     Asks commit_objects() -> Done;
+    Works compare_objects(into: ref server_address::ServerAddress) -> Done<Vec<backups::LeftOut>>;
     Asks prepared_before(time: val WallTime) -> Done<Vec<PreparedTransaction>>;
 
     // Replication slots.

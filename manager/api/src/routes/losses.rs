@@ -32,7 +32,8 @@ struct FindParams {
     /// Only commits up to this time, in the same forms.
     until: Option<String>,
     /// The least number of deleted or updated rows of one table. If absent, 1000 rows or half of a smaller table.
-    #[param(minimum = 10)]
+    /// Fewer than 10 need `table` and `since`.
+    #[param(minimum = 1)]
     rows_min: Option<u64>,
     /// The most losses to list, 50 if absent.
     #[param(minimum = 1, maximum = 1000)]
@@ -52,8 +53,11 @@ impl FindParams {
         if names.any(|name| !(1..=NAME_BYTES_MAX).contains(&name.len())) {
             return Err("a name is empty or too long; expected a name as Postgres stores it".into());
         }
-        if self.rows_min.is_some_and(|rows| rows < ROWS_LEAST) {
-            return Err(format!("the number of rows is too small; expected at least {ROWS_LEAST}"));
+        let least = if self.table.is_some() && since.is_some() { 1 } else { ROWS_LEAST };
+        if self.rows_min.is_some_and(|rows| rows < least) {
+            return Err(format!(
+                "the number of rows is too small; expected at least {ROWS_LEAST}, or at least 1 with --table and --since"
+            ));
         }
         if self.limit.is_some_and(|limit| !(1..=LIMIT_MAX).contains(&limit)) {
             return Err(format!("the limit is out of range; expected 1 to {LIMIT_MAX}"));
@@ -69,7 +73,7 @@ impl FindParams {
     }
 }
 
-/// The transactions that have dropped, truncated or rewritten tables, or deleted or updated many rows. It reads only the repositories.
+/// The transactions that have dropped, truncated or rewritten tables, dropped their parts, or deleted or updated many rows. It reads only the repositories.
 #[route(get, path = "/v1/clusters/{cluster}/backups/losses", tag = "backups", operation_id = "findLosses",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster"), FindParams), responses(
     (status = 200, body = DataLossesView),

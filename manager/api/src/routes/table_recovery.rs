@@ -4,7 +4,7 @@ use super::accepted;
 use crate::app::App;
 use crate::audit::context::will_accept;
 use crate::backend::Accepted;
-use crate::backups::{RecoveryAsked, RestoreBody};
+use crate::backups::{RecoveryAsked, RecoveryTarget, RestoreBody};
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
@@ -14,7 +14,7 @@ use crate::view::{RestoreView, TableRecoveryView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use pgstead_types::backups::{LossId, Objects, Rename, TableName, Wanted};
+use pgstead_types::backups::{LossId, Objects, Rename, TableName, Undone, Wanted};
 use pgstead_types::record::{Command, RecoveryStep};
 use pgstead_types::{BackupId, Lsn, WallTime};
 use serde::{Deserialize, Serialize};
@@ -23,12 +23,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoverBody {
+    /// Undoes an accident in place, and keeps later work. The id of a loss stands for that loss and the rest of its run, and a
+    /// number for one transaction. Only `repository` and `dry_run` may be given with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub undo: Option<Undone>,
     /// Each is `table` or `schema.table`. A part with a dot needs double quotes.
     #[serde(default)]
     pub tables: Vec<String>,
     /// The schema of the tables. Without tables, the whole schema comes back.
     pub schema: Option<String>,
-    /// Alone, it names a database that comes back whole. If absent: the database of the drop, or else the cluster's own.
+    /// Alone, it names a database that comes back whole. If absent: the database of the drop or the loss, or else the cluster's own.
     pub database: Option<String>,
     /// Another name for the one table, the schema or the database.
     pub new_name: Option<String>,
@@ -36,7 +41,7 @@ pub struct RecoverBody {
     pub into_schema: Option<String>,
     /// Only this repository is searched.
     pub repository: Option<String>,
-    /// Target: just before the newest drop of these objects.
+    /// Target: just before the newest drop of these objects, or before the run that it is part of.
     #[serde(default)]
     pub before_drop: bool,
     /// Target: just before this loss, by the id from a search.
@@ -56,7 +61,7 @@ pub struct RecoverBody {
     /// Target: the end of this backup.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub backup: Option<BackupId>,
-    /// Restores only the catalogs, reports what would come back, and changes nothing in the cluster.
+    /// Reports what would come back, and changes nothing in the cluster.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -67,9 +72,20 @@ impl RecoverBody {
         let target =
             RestoreBody { before, at, position, transaction, before_transaction, named, backup, ..Default::default() };
         let target = target.target()?;
-        if target.is_some() == self.before_drop {
-            return Err("a recovery needs exactly one target, such as --before-drop, --before or --at".into());
-        }
+        let names = [&self.schema, &self.database, &self.new_name, &self.into_schema];
+        let target = match (target, self.before_drop, self.undo) {
+            (Some(target), false, None) => RecoveryTarget::At(target),
+            (None, true, None) => RecoveryTarget::BeforeDrop,
+            (None, false, Some(undone)) if self.tables.is_empty() && names.iter().all(|name| name.is_none()) => {
+                RecoveryTarget::Undo(undone)
+            }
+            (_, _, Some(_)) => return Err("--undo finds the objects and the moment itself; give it alone".into()),
+            _ => {
+                return Err(
+                    "a recovery needs exactly one target, such as --undo, --before-drop, --before or --at".into()
+                );
+            }
+        };
         let table = |text: &String| {
             text.parse::<TableName>().map(|table| TableName { schema: table.schema.or(self.schema.clone()), ..table })
         };
@@ -77,8 +93,9 @@ impl RecoverBody {
             _ if !self.tables.is_empty() => Objects::Tables(self.tables.iter().map(table).collect::<Result<_, _>>()?),
             (Some(schema), _) => Objects::Schema(schema.clone()),
             (None, Some(_)) => Objects::Database,
+            (None, None) if self.undo.is_some() => Objects::Database,
             (None, None) => {
-                return Err("nothing is named to bring back; expected --table, --schema or --database".into());
+                return Err("nothing is named to bring back; expected --table, --schema or --database, or --undo with the id of a loss".into());
             }
         };
         let rename = match (self.new_name, self.into_schema) {
@@ -92,9 +109,9 @@ impl RecoverBody {
     }
 }
 
-/// Brings tables, a schema or a database back into the running cluster.
+/// Undoes an accident in the running cluster, or brings tables, a schema or a database back into it.
 ///
-/// A temporary copy is restored, and is deleted afterwards. The objects appear whole or not at all, and nothing is
+/// A temporary copy is restored, and is deleted afterwards. All changes are one transaction, and no later work is
 /// overwritten. A dry run is an operation too.
 #[route(post, path = "/v1/clusters/{cluster}/recovery", tag = "backups", operation_id = "recoverTables",
     params(("cluster" = String, Path, description = "Name or id")), request_body = RecoverBody, responses(

@@ -98,7 +98,7 @@ pub use lines::{LineStateView, LineView, NetworkView, RegionLineView};
 pub use lock_out::{ExposedView, ExposureView, LockOutCheckView, LockOutView, OutlookView};
 pub use log::{OperationStateView, OperationView};
 pub use losses::LossView;
-pub use lost_data::{DataLossView, DataLossesView, LostObjectView};
+pub use lost_data::{DataLossView, DataLossesView, LossRunView, LostObjectView};
 pub use maintenance::{ActionCheckView, DrainCheckView, DrainedMemberView, RestartCheckView};
 pub use member::{Access, DataState, MemberObserved, MemberState, MemberView, Role, WorkingView};
 pub use mesh::{EnableMesh, MeshNodeView, MeshStage, MeshView, TunnelView};
@@ -128,7 +128,7 @@ pub use status::{
 pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use sync_set::{RpoState, RpoView, SyncSetView};
-pub use table_recovery::{RecoveredObjectView, TableRecoveryView};
+pub use table_recovery::{RecoveredObjectView, RecoveredRowsView, RowSampleView, TableRecoveryView};
 pub use top::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};

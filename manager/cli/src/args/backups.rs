@@ -234,7 +234,7 @@ pub struct FindArgs {
     /// Only commits up to this time, in the same forms
     #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
     pub until: Option<WallTime>,
-    /// List deletes and updates of at least this many rows of a table, 10 or more [default: 1000, or half of a smaller table]
+    /// List deletes and updates of at least this many rows of a table. Fewer than 10 need --table and --since [default: 1000, or half of a smaller table]
     #[arg(long, value_name = "N")]
     pub min_rows: Option<u64>,
     /// List at most this many transactions, newest first

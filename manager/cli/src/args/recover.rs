@@ -5,21 +5,24 @@ use super::common::WaitArgs;
 use clap::Args;
 
 #[derive(Args, Clone, Debug)]
-#[command(group = clap::ArgGroup::new("what").multiple(true).args(["table", "schema", "database"]))]
+#[command(group = clap::ArgGroup::new("what").multiple(true).args(["undo", "table", "schema", "database"]))]
 pub struct RecoverArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
+    /// Undo an accident in place, and keep later work. Give an id from `backup find` for a loss with its run, or an XID for one transaction
+    #[arg(long, value_name = "LOSS|XID", conflicts_with_all = ["table", "schema", "database", "before_drop", "target", "new_name", "into_schema"])]
+    pub undo: Option<pgstead_types::backups::Undone>,
     /// Bring this table back, such as orders or sales.orders; may be repeated. Case counts
     #[arg(long, value_name = "NAME")]
     pub table: Vec<String>,
     /// The schema of the tables. Without --table, bring the whole schema back
     #[arg(long, value_name = "NAME")]
     pub schema: Option<String>,
-    /// The database of the tables or the schema. Alone, bring the whole database back [default: that of the drop, or else the cluster's own]
+    /// The database of the tables or the schema. Alone, bring the whole database back [default: that of the drop or the loss, or else the cluster's own]
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// Take the data from just before its newest drop
+    /// Take the data from just before its newest drop, or from before the run of transactions that the drop is part of
     #[arg(long, requires = "what", conflicts_with = "target")]
     pub before_drop: bool,
     #[command(flatten)]
@@ -33,7 +36,7 @@ pub struct RecoverArgs {
     /// Restore from this repository [default: one that reaches the target]
     #[arg(long, requires = "what")]
     pub repository: Option<String>,
-    /// Show what would come back, what would not, and the time and space needed. It restores only the catalogs
+    /// Show what would come back, what would not, and the time and space needed. With --undo, it also counts the rows and shows some
     #[arg(long, requires = "what")]
     pub dry_run: bool,
     /// Cancel the recovery in progress. The cluster is unchanged

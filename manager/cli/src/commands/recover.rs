@@ -8,6 +8,7 @@ use crate::{render, wait};
 use pgstead_api::RecoverBody;
 use pgstead_api::backups::RestoreBody;
 use pgstead_api::client::Client;
+use pgstead_types::text::shell_word;
 use pgstead_types::{Bytes, Tick};
 
 /// A cautious rate for the estimate of a dry run. It covers fetching the tables, loading them, and building their indexes.
@@ -21,11 +22,17 @@ pub async fn run(args: &RecoverArgs, client: &Client, screen: &mut Screen<'_>) -
         return screen.show(&cancelled, |_, _| format!("the recovery is cancelled; {name} is unchanged"));
     }
     let target = args.target.body();
-    if table.is_empty() && schema.is_none() && database.is_none() && matches!(target.target(), Ok(None)) {
+    if args.undo.is_none()
+        && table.is_empty()
+        && schema.is_none()
+        && database.is_none()
+        && matches!(target.target(), Ok(None))
+    {
         return screen.show(&client.table_recovery(&name).await?, render::table_recovery);
     }
     let RestoreBody { before, at, position, transaction, before_transaction, named, backup, .. } = target;
     let body = RecoverBody {
+        undo: args.undo,
         tables: table,
         schema,
         database,
@@ -64,7 +71,18 @@ pub async fn run(args: &RecoverArgs, client: &Client, screen: &mut Screen<'_>) -
     if !view.obstacles.is_empty() {
         return Err(Failure::new(Exit::Refused, view.obstacles.join("\n")));
     }
-    if dry_run {
+    if let Some(xid) = view.transaction {
+        screen.note(&format!("To take this back, run: pgstead cluster recover {} --undo {xid}", shell_word(&name)))?;
+    }
+    if view.differs && !dry_run {
+        return Err(Failure::new(
+            Exit::Drift,
+            "the recovery is committed, but not everything is back; the report lists what differs",
+        ));
+    }
+    if dry_run && view.undo {
+        screen.note("Nothing was changed. A dry run does not try the rows against constraints, so the undo may find more conflicts.")?;
+    } else if dry_run {
         let seconds = Tick::now().since(began).as_secs() + 1 + view.size_bytes / LOAD_BYTES_PER_S;
         let room = Bytes(begun.plan.size_bytes + 2 * begun.plan.wal_bytes);
         screen.note(&format!(

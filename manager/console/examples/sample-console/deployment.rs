@@ -105,8 +105,11 @@ fn add_backups(fake: &Fake, state: FleetState, now: WallTime) {
             rows: Some(48_211),
             parents: Vec::new(),
             other_names: Vec::new(),
+            part: None,
+            is_made_by_run: false,
         }],
         objects_left_out: 0,
+        run: None,
     }));
     fake.reset_to(&Arc::new(record));
     send_wal(fake, now);

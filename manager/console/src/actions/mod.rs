@@ -15,6 +15,7 @@ mod pause;
 mod proposal;
 mod restore;
 mod setting;
+mod undo;
 
 use crate::console::Console;
 use axum::Router;
@@ -30,6 +31,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/ui/clusters/{cluster}/backup/{backup}", get(backup::progress))
         .route("/ui/clusters/{cluster}/drill", form::route::<restore::Drill>())
         .route("/ui/clusters/{cluster}/restore", form::route::<restore::Restore>())
+        .route("/ui/clusters/{cluster}/undo", get(undo::page).post(undo::submit))
         .route("/ui/clusters/{cluster}/cancel", form::route::<cancel::Cancel>())
         .route("/ui/clusters/{cluster}/pause", form::route::<pause::Pause>())
         .route("/ui/clusters/{cluster}/resume", form::route::<pause::Resume>())

@@ -1,6 +1,7 @@
 //! A node's work for backups. The leader's node has a `Keeper` for each repository of a cluster. Its tasks send WAL (`send_wal`), take
 //! backups (`take_backup`) and expire them (`schedule`). Every member keeps WAL for the repositories (`slots`).
 
+mod accident;
 mod before_sleep;
 mod build_standby;
 pub mod carrier;

@@ -1,13 +1,16 @@
 //! Restores the data of a restored cluster's first member. A restore drill, or a restore that cannot succeed, never completes the data.
 //! It reports its result and waits for the controller to delete the cluster.
 
+use super::accident::Steps;
 use super::detached_threads::stoppable;
 use super::peer_requests::Nodes;
 use super::restore_upgraded::{self, AcrossUpgrade};
 use super::shortcuts;
 use super::table_recovery::Carrying;
 use anyhow::Context;
-use pgstead_backups::{Error, Limits, Progress, Repository, Shortcut, Unfinished, can_replay_again, restore_within};
+use pgstead_backups::{
+    Error, Limits, Locks, Progress, Repository, Shortcut, Unfinished, can_replay_again, restore_within,
+};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Replayed;
 use pgstead_types::backups::{BackupNote, BackupsSeen, OlderBackup, RestoreEnd};
@@ -112,10 +115,15 @@ impl Restores {
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
             let upgrade = AcrossUpgrade::find(from, &repository, old_version).await?;
-            let limits =
-                Limits { only: shortcuts::needed_tables(instance, from), room: from.recovers.as_ref().map(|_| spare) };
+            let steps = Steps::find(from, &repository).await?;
+            let limits = Limits {
+                only: steps.as_ref().map(Steps::needed_tables).or_else(|| shortcuts::needed_tables(instance, from)),
+                room: from.recovers.as_ref().map(|_| spare),
+                locks: if steps.is_some() { Locks::Removed } else { Locks::Kept },
+            };
             let (repository, reported) = (&repository, &reported);
-            let mut filling = Filling { nodes, instance, repository, reported, upgrade, from: from.clone(), limits };
+            let mut filling =
+                Filling { nodes, instance, repository, reported, upgrade, from: from.clone(), limits, steps };
             filling.fetch_and_replay().await?;
             if let Some(carrying) = &carrying {
                 // This ends with an error, or when the copy is deleted.
@@ -179,6 +187,8 @@ struct Filling<'a> {
     upgrade: Option<AcrossUpgrade>,
     from: Restored,
     limits: Limits,
+    /// For the undo of an accident.
+    steps: Option<Steps>,
 }
 
 impl Filling<'_> {
@@ -223,6 +233,12 @@ impl Filling<'_> {
 
     /// Returns false if another round is needed.
     async fn replay(&mut self) -> anyhow::Result<bool> {
+        if let Some(steps) = &self.steps {
+            if steps.read(self.instance, &self.from, &|text| self.reported.set(Stage::Doing(text))).await? {
+                return Ok(true);
+            }
+            return self.give_up_shortcuts(&anyhow::anyhow!("a changed table was not fetched")).await.map(|()| false);
+        }
         let shortcut = Shortcut::find(&self.instance.config().data_dir)?;
         self.reported.set(Stage::Doing(match &shortcut {
             Some(Shortcut::Snapshot { start, stop }) => {

@@ -19,7 +19,7 @@ pub fn needed_tables(instance: &AnyInstance, from: &Restored) -> Option<NeededTa
             None => table.name.clone(),
         })),
         Objects::Schema(schema) => needed.schemas.push(schema.clone()),
-        Objects::Database => needed.is_whole_database = true,
+        Objects::Database | Objects::Accident(_) => needed.is_whole_database = true,
     }
     Some(needed)
 }

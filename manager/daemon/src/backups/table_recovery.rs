@@ -9,7 +9,7 @@ use crate::network::peers::PeerAddress;
 use http::StatusCode;
 use pgstead_replication::instance::{LoadOrder, Loaded, settle_load};
 use pgstead_replication::{AnyInstance, InstanceError};
-use pgstead_types::backups::RecoveryReport;
+use pgstead_types::backups::{LeftOut, Objects, RecoveryReport};
 use pgstead_types::record::{ClusterRecord, Record, Recovers, RecoveryStage, RecoveryStep};
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::{Bytes, Epoch, Tick};
@@ -30,6 +30,9 @@ pub struct Standing {
     pub stage: RecoveryStage,
     /// The least space that a member's pool can spare.
     pub room: Option<Bytes>,
+    /// The report of a load whose commit is allowed.
+    #[serde(default)]
+    pub report: Option<RecoveryReport>,
 }
 
 pub struct Carrying<'a> {
@@ -43,10 +46,10 @@ pub struct Carrying<'a> {
 impl Carrying<'_> {
     /// Ends the recovery. It returns only if a copy that `is_partial` lacks a file. Otherwise the copy's deletion drops this future.
     pub async fn run(&self, is_partial: bool) -> anyhow::Error {
-        let (mut failures, mut waited) = (0, Duration::ZERO);
+        let (mut failures, mut waited, mut blocked) = (0, Duration::ZERO, None);
         loop {
             let begun = Tick::now();
-            let Err(error) = self.attempt().await else { continue };
+            let Err(error) = self.attempt(blocked.take()).await else { continue };
             if is_partial && error.downcast_ref().is_some_and(InstanceError::lacks_file_of_copy) {
                 return error;
             }
@@ -56,7 +59,12 @@ impl Carrying<'_> {
             if failures >= FAILURES_MAX && waited >= PATIENCE {
                 self.end(RecoveryReport { obstacles: vec![why], ..RecoveryReport::default() }).await;
             }
-            (self.say)("the load has failed, and begins again".into());
+            // Other messages of Postgres may quote data, and every viewer reads this text.
+            blocked = match error.downcast_ref() {
+                Some(InstanceError::Blocked { why }) => Some(why.clone()),
+                _ => None,
+            };
+            (self.say)(blocked.clone().unwrap_or_else(|| "the load has failed, and begins again".into()));
             tokio::time::sleep(AGAIN * failures.min(10)).await;
             if self.nodes.cluster(self.asked.into).is_ok_and(|cluster| cluster.is_confirmed()) {
                 waited += Tick::now().since(begun);
@@ -83,20 +91,58 @@ impl Carrying<'_> {
             tokio::time::sleep(4 * AGAIN).await;
         };
         if is_applied {
-            self.finish(RecoveryStep::End { failure: None, report: None }).await;
+            let mut report = standing.report;
+            if let Some(report) = &mut report {
+                report.left_out.append(&mut self.compare().await);
+            }
+            self.finish(RecoveryStep::End { failure: None, report: report.map(RecoveryReport::bounded) }).await;
         }
         self.tell(Some(RecoveryStep::Repeat { proof })).await
     }
 
-    /// `Ok` means that a commit was sent. The next attempt settles it.
-    async fn attempt(&self) -> anyhow::Result<()> {
+    /// Lists what still differs after the commit. A comparison that cannot be made is listed too.
+    async fn compare(&self) -> Vec<LeftOut> {
+        (self.say)("comparing the definitions".into());
+        let mut failures = 0;
+        loop {
+            let compared = async {
+                let (into, epoch) = self.log_in().await?;
+                self.in_epoch(epoch, self.instance.compare_objects(&into)).await
+            };
+            match compared.await {
+                Ok(differences) => return differences,
+                Err(why) if failures == FAILURES_MAX => {
+                    let name = format!("of the definitions (it could not be made: {why:#})");
+                    return vec![LeftOut { kind: "comparison".into(), name, sql: String::new() }];
+                }
+                Err(_) => failures += 1,
+            }
+            tokio::time::sleep(AGAIN * failures).await;
+        }
+    }
+
+    /// The record goes to every node, so it gets no rows of a cluster whose data must stay in some regions.
+    fn for_record(&self, mut report: RecoveryReport) -> RecoveryReport {
+        let is_confined = self.nodes.cluster(self.asked.into).map_or(true, |into| !into.spec.members_in.is_empty());
+        if is_confined && !std::mem::take(&mut report.samples).is_empty() {
+            let name = "of rows (none are shown, because the cluster's data stays in its regions)".into();
+            report.notes.push(LeftOut { kind: "samples".into(), name, sql: String::new() });
+        }
+        report.bounded()
+    }
+
+    /// `Ok` means that a commit was sent. The next attempt settles it. `blocked` names the session that has stopped the last attempt.
+    async fn attempt(&self, blocked: Option<String>) -> anyhow::Result<()> {
+        let say = |text: String| (self.say)(blocked.as_ref().map_or(text, |why| format!("trying again: {why}")));
         let room = self.settle().await?.room;
         let (wanted, dry_run) = (self.asked.wanted.clone(), self.asked.dry_run);
         let (into, epoch) = self.log_in().await?;
-        let mut order = LoadOrder { wanted, into, dry_run: true };
-        (self.say)("reading the definitions".into());
+        let is_undo = matches!(wanted.objects, Objects::Accident(_));
+        let mut order = LoadOrder { wanted, into, dry_run: true, room };
+        say("reading the definitions".into());
         // If the whole copy would fit, the objects need not be measured first.
-        if dry_run || self.copy.restored.as_ref().is_some_and(|from| lack_of_room(from.room(), room).is_some()) {
+        let may_lack_room = self.copy.restored.as_ref().is_some_and(|from| lack_of_room(from.room(), room).is_some());
+        if dry_run || (may_lack_room && !is_undo) {
             let mut report = self.in_epoch(epoch, self.instance.load_objects(&order, &|_| {})).await?.report;
             report.obstacles.extend(lack_of_room(report.size, room));
             if dry_run || !report.obstacles.is_empty() {
@@ -105,11 +151,11 @@ impl Carrying<'_> {
             }
         }
         order.dry_run = false;
-        let progress = |percent: u8| (self.say)(format!("loading into the running cluster: {percent} %"));
+        let progress = |percent: u8| say(format!("loading into the running cluster: {percent} %"));
         match self.in_epoch(epoch, self.instance.load_objects(&order, &progress)).await? {
             Loaded { report, proof: None } => self.end(report).await,
             Loaded { report, proof: Some(proof) } => {
-                self.tell(Some(RecoveryStep::Commit { proof, report: report.bounded() })).await?;
+                self.tell(Some(RecoveryStep::Commit { proof, report: self.for_record(report) })).await?;
                 self.in_epoch(epoch, self.instance.commit_objects()).await?;
             }
         }
@@ -137,7 +183,7 @@ impl Carrying<'_> {
         let name = self.nodes.cluster(self.asked.into).map(|into| into.spec.name).unwrap_or_default();
         let failure = (!self.asked.dry_run || !report.obstacles.is_empty())
             .then(|| format!("nothing was brought back; `pgstead cluster recover {name}` shows why"));
-        self.finish(RecoveryStep::End { failure, report: Some(report.bounded()) }).await
+        self.finish(RecoveryStep::End { failure, report: Some(self.for_record(report)) }).await
     }
 
     /// Never returns.

@@ -60,6 +60,18 @@ pub struct Loss {
     pub objects: Vec<LostObject>,
     /// The number of further objects that match and are not listed.
     pub objects_left_out: u64,
+    /// `None` if no other transaction belongs with it.
+    #[serde(default)]
+    pub run: Option<LossRun>,
+}
+
+/// A loss with the losses and the changes of definitions that followed it closely, as the statements of one script do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LossRun {
+    pub first: LossId,
+    /// The time of the first commit.
+    pub began: Moment,
+    pub transactions: u32,
 }
 
 impl Loss {
@@ -76,16 +88,28 @@ pub enum LossKind {
     DropDatabase,
     DropSchema,
     DropTable,
+    DropColumn,
     Truncate,
     Delete,
     Update,
     /// The table has a new file, as after a change of a column's type, `VACUUM FULL` or `CLUSTER`.
     Rewrite,
+    DropView,
+    DropConstraint,
+    DropIndex,
+    DropTrigger,
+    DropPolicy,
+    DropDefault,
 }
 
 impl LossKind {
     pub fn is_drop(self) -> bool {
         matches!(self, Self::DropDatabase | Self::DropSchema | Self::DropTable)
+    }
+
+    /// Whether a view or a part of a table was lost. Version 1.0.0 knows none of these kinds.
+    pub fn is_of_part(self) -> bool {
+        self == Self::DropColumn || self > Self::Rewrite
     }
 }
 
@@ -99,6 +123,13 @@ impl fmt::Display for LossKind {
             Self::Delete => "delete",
             Self::Update => "update",
             Self::Rewrite => "rewrite",
+            Self::DropColumn => "drop column",
+            Self::DropView => "drop view",
+            Self::DropConstraint => "drop constraint",
+            Self::DropIndex => "drop index",
+            Self::DropTrigger => "drop trigger",
+            Self::DropPolicy => "drop policy",
+            Self::DropDefault => "drop default",
         })
     }
 }
@@ -120,6 +151,12 @@ pub struct LostObject {
     pub parents: Vec<String>,
     /// The table's earlier and later names, each as `schema.name`.
     pub other_names: Vec<String>,
+    /// The name of the table's column, constraint, index, trigger or policy.
+    #[serde(default)]
+    pub part: Option<String>,
+    /// The loss's run has created the object, so it did not exist before the run.
+    #[serde(default)]
+    pub is_made_by_run: bool,
 }
 
 /// The losses that a search lists. All given conditions must hold.
@@ -138,7 +175,7 @@ pub struct LossFilter {
 
 /// A delete or an update of this many rows of one table is a loss.
 pub const MANY_ROWS: u64 = 1000;
-/// No search lists a delete or an update of fewer rows.
+/// The index of the WAL has no delete or update of fewer rows. A search for those reads the WAL itself.
 pub const ROWS_LEAST: u64 = 10;
 
 /// The result of a search.
@@ -163,6 +200,10 @@ pub struct NeededTables {
     pub schemas: Vec<String>,
     /// Each is `name` or `schema.name`. A name without a schema stands for that table in every schema.
     pub tables: Vec<String>,
-    /// All tables of the database. With none of the three, only the catalogs are needed.
+    /// All tables of the database. With no table at all, only the catalogs are needed.
     pub is_whole_database: bool,
+    /// Tables by their OID, or by the number of their file.
+    pub numbers: std::collections::BTreeSet<u32>,
+    /// The names and numbers are those at this position, if it is before the stop.
+    pub at: Option<Lsn>,
 }

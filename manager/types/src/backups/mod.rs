@@ -1,5 +1,6 @@
 //! Shared types for backups: repository locations, schedules, restore targets, and the state that nodes report.
 
+mod accident;
 mod credentials;
 mod location;
 mod loss;
@@ -9,14 +10,17 @@ mod policy;
 mod recovery_key;
 mod table_recovery;
 
+pub use accident::{Accident, AccidentStep, STANDBY_LIMITS_FILE, Tuples, Undone};
 pub use credentials::Credentials;
 pub use location::{AccessKey, Location, Place, Service};
-pub use loss::{Loss, LossFilter, LossId, LossKind, Losses, LostObject, MANY_ROWS, NeededTables, ROWS_LEAST};
+pub use loss::{Loss, LossFilter, LossId, LossKind, LossRun, Losses, LostObject, MANY_ROWS, NeededTables, ROWS_LEAST};
 pub use moment::{Moment, Restorable};
 pub use note::{BackupNote, OlderBackup};
 pub use policy::{BackupRule, BackupSchedule, DrillSchedule, RecoveryWindow};
 pub use recovery_key::RecoveryKey;
-pub use table_recovery::{LeftOut, Objects, RecoveryReport, Rename, Returned, TableName, Wanted};
+pub use table_recovery::{
+    LeftOut, Objects, RecoveryReport, Rename, Returned, RowChange, RowSample, TableName, TableRows, Wanted,
+};
 
 use crate::{BackupId, Bytes, ClusterId, Epoch, Lsn};
 use serde::{Deserialize, Serialize};

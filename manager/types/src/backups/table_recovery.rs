@@ -1,5 +1,6 @@
 //! What a table recovery is asked to bring back into a running cluster, and what it reports.
 
+use super::accident::Accident;
 use crate::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -26,6 +27,8 @@ pub enum Objects {
     Tables(Vec<TableName>),
     Schema(String),
     Database,
+    /// Whatever these transactions have changed. It needs the format version [`crate::record::SITES`].
+    Accident(Accident),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -90,11 +93,12 @@ impl Wanted {
             (Objects::Database, Some(Rename::IntoSchema(_))) => {
                 return Err("a database does not fit into a schema; give it another name with --as".into());
             }
+            (Objects::Accident(_), Some(_)) => return Err("an accident is undone in place; give no new name".into()),
             (Objects::Tables(tables), _) => {
                 names.extend(tables.iter().flat_map(|table| table.schema.iter().chain([&table.name])))
             }
             (Objects::Schema(schema), _) => names.push(schema),
-            (Objects::Database, _) => {}
+            (Objects::Database | Objects::Accident(_), _) => {}
         }
         names.extend(self.rename.iter().map(|(Rename::As(name) | Rename::IntoSchema(name))| name));
         let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control);
@@ -115,6 +119,12 @@ impl fmt::Display for Wanted {
                 _ => write!(f, "{} tables of ", tables.len()),
             }?,
             Objects::Schema(schema) => write!(f, "schema {schema} of ")?,
+            Objects::Accident(Accident { xid, transactions: 1, .. }) => {
+                write!(f, "what transaction {xid} changed in ")?
+            }
+            Objects::Accident(Accident { first, transactions, .. }) => {
+                write!(f, "what {transactions} transactions from {first} on changed in ")?;
+            }
             Objects::Database => {}
         }
         write!(f, "database {}", self.database)
@@ -132,6 +142,57 @@ pub struct RecoveryReport {
     pub size: Bytes,
     /// The number of entries that [`Self::bounded`] has removed.
     pub unlisted: usize,
+    /// Facts that the user should know, and that leave nothing missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<LeftOut>,
+    /// The objects that the accident had created, and that are dropped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<Returned>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<TableRows>,
+    /// The conflicts come first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub samples: Vec<RowSample>,
+    /// The id of the transaction that makes the changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<u64>,
+    /// [`Self::bounded`] has removed an entry that says that something is missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hides_difference: bool,
+}
+
+/// The numbers of rows that a recovery changes in one table.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct TableRows {
+    pub table: String,
+    pub inserted: u64,
+    pub updated: u64,
+    pub deleted: u64,
+    /// These stay as they are.
+    pub conflicts: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowChange {
+    Conflict,
+    Insert,
+    Update,
+    Delete,
+}
+
+/// One row. Its key and its versions are JSON objects with shortened values. Two versions have only the columns that differ.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RowSample {
+    pub table: String,
+    pub change: RowChange,
+    /// The cause of a conflict.
+    pub why: Option<String>,
+    pub key: Option<String>,
+    /// The row before the accident, if it existed.
+    pub before: Option<String>,
+    /// The row that the recovery has found, if there was one.
+    pub found: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -142,7 +203,7 @@ pub struct Returned {
     pub name: String,
 }
 
-/// An object that depends on the recovered ones, and does not come back with them.
+/// Something that is not as it was at the recovery's target.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LeftOut {
     pub kind: String,
@@ -152,9 +213,14 @@ pub struct LeftOut {
 }
 
 impl RecoveryReport {
+    /// Whether nothing is known to differ from the recovery's target.
+    pub fn is_whole(&self) -> bool {
+        self.left_out.is_empty() && !self.hides_difference && self.rows.iter().all(|rows| rows.conflicts == 0)
+    }
+
     /// Keeps as many entries as the record may hold: first the obstacles, then the objects that need the user's work.
     pub fn bounded(mut self) -> Self {
-        let (mut room, mut unlisted) = (REPORT_BYTES_MAX, 0);
+        let (mut room, mut unlisted, was_whole) = (REPORT_BYTES_MAX, 0, self.is_whole());
         let mut fits = |bytes: usize| {
             // Each entry also has the names of its fields.
             let left = room.checked_sub(bytes + 32);
@@ -163,8 +229,17 @@ impl RecoveryReport {
         };
         self.obstacles.retain(|why| fits(why.len()));
         self.left_out.retain(|one| fits(one.kind.len() + one.name.len() + one.sql.len()));
+        self.rows.retain(|one| fits(one.table.len() + 64));
+        self.samples.sort_by_key(|one| one.change);
+        self.samples.retain(|one| {
+            let texts = [&one.why, &one.key, &one.before, &one.found].into_iter().flatten();
+            fits(one.table.len() + 48 + texts.map(String::len).sum::<usize>())
+        });
+        self.notes.retain(|one| fits(one.kind.len() + one.name.len() + one.sql.len()));
+        self.removed.retain(|one| fits(one.kind.len() + one.name.len()));
         self.returns.retain(|one| fits(one.kind.len() + one.name.len()));
         self.unlisted += unlisted;
+        self.hides_difference |= !was_whole && self.is_whole();
         self
     }
 }
@@ -191,5 +266,12 @@ mod tests {
         let report = RecoveryReport { returns, obstacles: vec!["taken".into()], ..Default::default() }.bounded();
         assert_eq!((report.obstacles.len(), report.returns.len() + report.unlisted), (1, 10_000));
         assert!(serde_json::to_vec(&report).unwrap().len() < REPORT_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_difference_that_does_not_fit_the_report_still_counts() {
+        let huge = LeftOut { kind: "view".into(), name: "v".into(), sql: "x".repeat(REPORT_BYTES_MAX) };
+        assert!(RecoveryReport { notes: vec![huge.clone()], ..Default::default() }.bounded().is_whole());
+        assert!(!RecoveryReport { left_out: vec![huge], ..Default::default() }.bounded().is_whole());
     }
 }

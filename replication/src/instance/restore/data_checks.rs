@@ -70,7 +70,7 @@ impl Instance {
         let is_wanted = match &wanted.objects {
             Objects::Tables(tables) => Vec::from_iter(tables.iter().map(is_table)).join(" OR "),
             Objects::Schema(schema) => in_schema(schema),
-            Objects::Database => "true".into(),
+            Objects::Database | Objects::Accident(_) => "true".into(),
         };
         let query = format!(
             "WITH RECURSIVE parts(whole, part) AS MATERIALIZED (SELECT inhparent, inhrelid FROM pg_inherits \

@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE task (statement text);
     CREATE FUNCTION pg_temp.owned(who oid, place oid) RETURNS SETOF oid LANGUAGE sql AS
       'SELECT objid FROM pg_shdepend s JOIN pg_depend d USING (classid, objid)
        WHERE (s.refclassid, s.refobjid, s.deptype, d.refclassid, d.refobjid) = (1260, who, ''o'', 2615, place)';
-    CREATE FUNCTION pg_temp.as_owner(owner text, schema text, new_max int, todo text) RETURNS void LANGUAGE plpgsql AS $$
+    CREATE FUNCTION pg_temp.as_owner(owner text, schema text, new_max int, todo text, replication_role text) RETURNS void LANGUAGE plpgsql AS $$
     DECLARE
       who oid := quote_ident(owner)::regrole;
       place oid := (SELECT oid FROM pg_namespace WHERE nspname = schema);
@@ -39,7 +39,7 @@ pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE task (statement text);
       END IF;
       TRUNCATE pg_temp.task;
       INSERT INTO pg_temp.task VALUES (todo);
-      SET session_replication_role = origin; -- The owner's functions must not escape triggers and foreign keys.
+      PERFORM set_config('session_replication_role', replication_role, false);
       IF (SELECT relowner FROM pg_class WHERE oid = gate::regclass) = who THEN EXECUTE 'ANALYZE ' || gate; END IF;
       SET session_replication_role = replica;
       IF EXISTS (SELECT FROM pg_temp.task) THEN RAISE 'the statement did not run as role %', owner; END IF;
@@ -71,10 +71,11 @@ pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE task (statement text);
 pub(super) const USUAL_PATH: &str = "SET search_path = pg_catalog, \"$user\", public, pg_temp;";
 
 /// The SQL that runs `statements` as `owner`. They may create `new_max` objects in `schema`, not counting indexes.
+/// The owner's functions do not escape triggers and foreign keys.
 pub(super) fn as_owner(owner: &str, schema: &str, new_max: u8, statements: &str) -> String {
     // With exact types, no function that an owner has added to `pg_temp` fits better.
     let [owner, schema, statements] = [owner, schema, statements].map(quote_literal);
-    format!("SELECT pg_temp.as_owner({owner}::text, {schema}::text, {new_max}, {statements}::text);")
+    format!("SELECT pg_temp.as_owner({owner}::text, {schema}::text, {new_max}, {statements}::text, 'origin'::text);")
 }
 
 pub(super) fn plain_rights(address: &str) -> String {

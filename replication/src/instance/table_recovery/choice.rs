@@ -1,6 +1,6 @@
 //! Chooses the entries of a dump that come back: the wanted objects, their parts, and the missing objects that they need. Pure.
 
-use super::dump::Entry;
+use super::dump::{Entry, homes, whole};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The running cluster's object is used if it has one.
@@ -18,7 +18,7 @@ pub(super) enum Roots {
 }
 
 impl Roots {
-    fn include(&self, entry: &Entry) -> bool {
+    pub fn include(&self, entry: &Entry) -> bool {
         match self {
             Self::Tables(oids) => entry.is_relation() && oids.contains(&entry.oid),
             Self::Schema(name) if entry.kind == "SCHEMA" => entry.tag == *name,
@@ -33,7 +33,7 @@ impl Roots {
 #[derive(Default)]
 pub(super) struct Choice {
     pub taken: BTreeSet<usize>,
-    /// The entries that belong to a taken one or depend on it, and that the user must create again.
+    /// The entries that belong to a taken one, and that the user must create again.
     pub left_out: BTreeSet<usize>,
     pub obstacles: Vec<String>,
     /// The choice is valid only if this is empty. Otherwise look these up in the running cluster, and choose again.
@@ -47,24 +47,13 @@ struct Chooser<'a> {
     choice: Choice,
 }
 
-/// `in_cluster` says which entries' objects exist in the running cluster. A renamed partition is not attached to its parent there.
+/// `in_cluster` says which entries' objects exist in the running cluster. A renamed table is joined to no table there.
 pub(super) fn choose(entries: &[Entry], roots: &Roots, is_renamed: bool, in_cluster: &BTreeMap<usize, bool>) -> Choice {
     let mut chooser = Chooser { entries, roots, in_cluster, choice: Choice::default() };
     chooser.take_with_needs();
     chooser.leave_out_loose_links(is_renamed);
     chooser.refuse_taken_names();
-    chooser.list_dependents();
     chooser.choice
-}
-
-/// The chain of homes, beginning with the entry itself.
-fn homes(entries: &[Entry], at: usize) -> impl Iterator<Item = usize> {
-    std::iter::successors(Some(at), move |at| entries[*at].home).take(entries.len())
-}
-
-/// The table of an index or a trigger, the domain of a constraint, or the entry itself.
-fn whole(entries: &[Entry], at: usize) -> usize {
-    homes(entries, at).find(|at| entries[*at].is_relation() || entries[*at].home.is_none()).unwrap_or(at)
 }
 
 impl Chooser<'_> {
@@ -91,7 +80,7 @@ impl Chooser<'_> {
         while let Some(at) = waiting.pop() {
             let (entry, kind) = (&entries[at], entries[at].kind.as_str());
             // A subscriber would miss the loaded rows, or stop at them.
-            if kind.starts_with("PUBLICATION") || kind.starts_with("SUBSCRIPTION") {
+            if entry.is_published() {
                 self.choice.left_out.insert(at);
                 continue;
             }
@@ -129,7 +118,7 @@ impl Chooser<'_> {
                 ("INDEX ATTACH", _) => false,
                 ("FK CONSTRAINT", _) => {
                     let mut tables = entry.needs.iter().filter(|need| entries[**need].is_relation());
-                    tables.all(|table| self.choice.taken.contains(table) || self.exists(*table))
+                    tables.all(|table| self.choice.taken.contains(table) || (!is_renamed && self.exists(*table)))
                 }
                 _ => !entry.home.is_some_and(|home| self.choice.left_out.contains(&home)),
             };
@@ -151,21 +140,6 @@ impl Chooser<'_> {
         for &at in refused.iter().filter(|at| !entries[**at].home.is_some_and(|home| refused.contains(&home))) {
             let title = entries[at].title();
             self.choice.obstacles.push(format!("{title} exists; choose another name with --as or --into-schema"));
-        }
-    }
-
-    /// Finds the objects that `CASCADE` took. An entry comes after those that it needs, so one pass finds them all.
-    fn list_dependents(&mut self) {
-        for (at, entry) in self.entries.iter().enumerate() {
-            let Choice { taken, left_out, .. } = &self.choice;
-            let is_lost = match entry.object {
-                _ if taken.contains(&at) => false,
-                Some(_) => {
-                    entry.needs.iter().any(|need| taken.contains(need) || left_out.contains(need)) && !self.exists(at)
-                }
-                None => entry.home.is_some_and(|home| left_out.contains(&home)),
-            };
-            self.choice.left_out.extend(is_lost.then_some(at));
         }
     }
 }

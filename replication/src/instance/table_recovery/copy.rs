@@ -92,6 +92,7 @@ pub(super) async fn prepare(config: &InstanceConfig, wanted: &Wanted, extensions
     }
     let roots = match (&wanted.objects, renamed) {
         (Objects::Database, _) => Roots::Database,
+        (Objects::Accident(_), _) => return Err(obstacle("an accident is undone from a hot standby".into())),
         (Objects::Tables(_), Some(note)) => Roots::Tables(note.split(' ').filter_map(|oid| oid.parse().ok()).collect()),
         (Objects::Tables(tables), None) => Roots::Tables(prepare_tables(copy, tables, wanted.rename.as_ref()).await?),
         (Objects::Schema(schema), renamed) => {

@@ -1,20 +1,17 @@
 //! Creates the planned objects in an open transaction of the running cluster, in the dump's order, with the rows in between.
 
 use super::as_owner::{FUNCTIONS, USUAL_PATH, as_owner, plain_rights};
-use super::dump::{Entry, statements};
+use super::dump::{Entry, statements, whole};
+use super::large_objects::LargeObjects;
 use super::plan::{Plan, to_create};
 use super::session::{Result, Session, obstacle};
 use crate::instance::InstanceError;
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::remote::{quote_identifier, quote_literal};
-use pgstead_types::backups::{LeftOut, RecoveryReport};
+use pgstead_types::backups::{LeftOut, RecoveryReport, TableRows};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Duration;
 
-/// A foreign key needs a lock on a table in use. Between the attempts, the queries that have queued behind the load go on.
-const LOCK_ATTEMPTS: u32 = 10;
-const LOCK_PAUSE: Duration = Duration::from_secs(1);
 /// The rows' part of the progress, in percent. The indexes take the rest.
 const ROWS_PERCENT: u64 = 80;
 
@@ -37,25 +34,20 @@ const WITH_RIGHTS: [&str; 10] = [
 /// A dump describes the schema `public` by its difference from this.
 const PUBLIC: &str = "GRANT USAGE ON SCHEMA public TO PUBLIC; COMMENT ON SCHEMA public IS 'standard public schema';";
 
-/// `SET ROLE` is enough here, because `lo_create` runs no user's code. Unlike `ALTER … OWNER`, it needs no lock for each object.
-const LARGE_OBJECTS: &str =
-    "SELECT format('SET ROLE %s; SELECT count(lo_create(id)) FROM unnest(%L::oid[]) id; SET role = none',
-    lomowner::regrole, array_agg(oid)) FROM pg_largeobject_metadata GROUP BY lomowner, oid::int8 / 10000";
-const OF_LARGE_OBJECTS: &str = "SELECT format('GRANT %s ON LARGE OBJECT %s TO %s%s;', privilege_type, oid,
-      coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'), CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END)
-    FROM pg_largeobject_metadata, aclexplode(lomacl) WHERE grantee <> lomowner
-    UNION ALL SELECT format('COMMENT ON LARGE OBJECT %s IS %L;', objoid, description) FROM pg_description WHERE classoid = 'pg_largeobject'::regclass";
-
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+pub(super) enum Phase {
     Schemas,
     BeforeRows,
+    /// The defaults of existing tables, which may need a sequence that a dump has after their table.
+    Defaults,
     AfterRows,
     /// An owner may have revoked its own right to insert. A foreign key may need another owner's grant.
     GrantsOnTables,
-    FromForeignKeys,
-    /// A partition joins a parent in use when it has all its indexes.
+    /// A partition joins a parent in use when it has all its indexes. A foreign key to that parent needs the partition's rows.
     Attach,
+    FromForeignKeys,
+    /// The parts that other tables have lost with the recovered objects.
+    OnOtherTables,
     /// The database's own settings and grants, which name it.
     Database,
 }
@@ -64,8 +56,13 @@ fn is_public(entry: &Entry) -> bool {
     entry.kind == "SCHEMA" && entry.tag == "public"
 }
 
+fn is_inline(entry: &Entry) -> bool {
+    entry.part.as_ref().is_some_and(|part| part.is_inline)
+}
+
 fn in_order(plan: &Plan) -> Vec<(Phase, usize)> {
     let (mut order, mut reached) = (Vec::new(), Phase::BeforeRows);
+    let is_taken = |at: Option<usize>| at.is_some_and(|at| plan.taken.contains(&at));
     for &at in &plan.taken {
         let entry = &plan.entries[at];
         let home = entry.home.map(|home| &plan.entries[home]);
@@ -76,18 +73,22 @@ fn in_order(plan: &Plan) -> Vec<(Phase, usize)> {
         }
         let phase = match (entry.kind.as_str(), home) {
             ("DATABASE", _) => continue,
+            _ if plan.on_other_tables.contains(&at) => Phase::OnOtherTables,
+            ("COLUMN", _) => Phase::BeforeRows,
+            ("DEFAULT", _) if is_inline(entry) => Phase::Defaults,
+            _ if is_inline(entry) => Phase::AfterRows,
             ("SCHEMA", _) => Phase::Schemas,
             (_, Some(home)) if home.kind == "DATABASE" => Phase::Database,
             ("ACL", Some(home)) if home.is_relation() => reached.max(Phase::GrantsOnTables),
-            ("TABLE ATTACH", Some(table)) if !table.home.is_some_and(|parent| plan.taken.contains(&parent)) => {
-                Phase::Attach
-            }
+            ("TABLE ATTACH", Some(table)) if !is_taken(table.home) => Phase::Attach,
+            ("INDEX ATTACH", Some(table)) if is_taken(entry.home) && !is_taken(table.home) => Phase::Attach,
             _ => reached,
         };
-        order.push((phase, at));
+        // A part has its table's place in the dump: after the types that it needs, and before the views that need it.
+        order.push((phase, if is_inline(entry) { whole(&plan.entries, at) } else { at }, at));
     }
     order.sort_unstable();
-    order
+    order.into_iter().map(|(phase, _, at)| (phase, at)).collect()
 }
 
 /// The superuser's SQL that creates an entry's object.
@@ -97,10 +98,11 @@ fn creation(entry: &Entry) -> Result<String> {
     let before = match kind {
         "SCHEMA" => {
             let public = if entry.tag == "public" { PUBLIC } else { "" };
-            return Ok(format!(
-                "CREATE SCHEMA {} AUTHORIZATION {owner}; {plain} {public}",
-                quote_identifier(&entry.tag)
-            ));
+            let name = quote_identifier(&entry.tag);
+            return Ok(match entry.exists {
+                true => format!("ALTER SCHEMA {name} OWNER TO {owner}; {public}"),
+                false => format!("CREATE SCHEMA {name} AUTHORIZATION {owner}; {plain} {public}"),
+            });
         }
         _ if WITHOUT_CODE.contains(&kind) => return Ok(entry.sql.clone()),
         _ if entry.owner.is_empty() => {
@@ -109,7 +111,7 @@ fn creation(entry: &Entry) -> Result<String> {
                 entry.title()
             )));
         }
-        "INDEX" | "CONSTRAINT" | "CHECK CONSTRAINT" => USUAL_PATH.to_string(),
+        "INDEX" | "CONSTRAINT" | "CHECK CONSTRAINT" | "COLUMN" => USUAL_PATH.to_string(),
         _ if entry.access_method.is_empty() => String::new(),
         _ => format!("SET default_table_access_method = {};", quote_literal(&entry.access_method)),
     };
@@ -120,7 +122,7 @@ fn creation(entry: &Entry) -> Result<String> {
         _ => u8::from(entry.home.is_none()),
     };
     let create = as_owner(&entry.owner, &entry.schema, new_max, &format!("{before}{}", entry.sql));
-    Ok(if WITH_RIGHTS.contains(&kind) { format!("{create} {plain}") } else { create })
+    Ok(if WITH_RIGHTS.contains(&kind) && !entry.exists { format!("{create} {plain}") } else { create })
 }
 
 pub(super) struct Builder<'a> {
@@ -130,7 +132,8 @@ pub(super) struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    pub async fn create_all(&mut self, copy: Session<'_>, progress: CloneProgress<'_>) -> Result {
+    /// Creates the objects with their rows, and locks no table that is in use. [`Self::join`] does the rest.
+    pub async fn fill(&mut self, copy: Session<'_>, progress: CloneProgress<'_>) -> Result {
         let (plan, cluster) = (self.plan, self.cluster);
         cluster.run("prepare the load", FUNCTIONS).await?;
         let is_whole = plan.has("DATABASE");
@@ -138,15 +141,7 @@ impl Builder<'_> {
             cluster.run("prepare the load", "DROP SCHEMA public").await?;
         }
         self.create_phases(Phase::Schemas, Phase::BeforeRows).await?;
-        if is_whole {
-            let doing = "create the large objects";
-            for statement in copy.run(doing, LARGE_OBJECTS).await? {
-                cluster.run(doing, &statement).await?;
-            }
-            for statement in copy.run(doing, OF_LARGE_OBJECTS).await? {
-                self.run_or_leave_out("grant", "on a large object", &statement).await?;
-            }
-        }
+        self.create_large_objects(&plan.large_objects).await?;
         let total = plan.relations.iter().map(|one| one.bytes).sum::<u64>().max(1);
         let (mut done, shown) = (0_u64, AtomicU8::new(0));
         for relation in &plan.relations {
@@ -159,7 +154,11 @@ impl Builder<'_> {
             match relation.kind {
                 // WAL has nothing of an unlogged relation.
                 _ if relation.is_unlogged => {}
-                'r' => relation.copy_rows(copy, cluster, &on_bytes).await?,
+                'r' => {
+                    let inserted = relation.copy_rows(copy, cluster, &on_bytes).await?;
+                    let rows = TableRows { table: relation.name.clone(), inserted, ..TableRows::default() };
+                    self.report.rows.extend((inserted > 0 || relation.name != "pg_largeobject").then_some(rows));
+                }
                 'S' => relation.set_sequence(copy, cluster).await?,
                 _ => {}
             }
@@ -168,17 +167,26 @@ impl Builder<'_> {
         progress(ROWS_PERCENT as u8);
         self.create_phases(Phase::AfterRows, Phase::GrantsOnTables).await?;
         // The last phases lock tables in use, so a refresh comes before them. But it must not see rows that a policy hides.
-        if plan.has("ROW SECURITY") {
-            self.create_phases(Phase::FromForeignKeys, Phase::Attach).await?;
-            self.refresh_views().await?;
-        } else {
-            self.refresh_views().await?;
-            self.create_phases(Phase::FromForeignKeys, Phase::Attach).await?;
-        }
-        cluster.run("finish the load", "DISCARD TEMP").await.map(drop)
+        if plan.has("ROW SECURITY") { Ok(()) } else { self.refresh_views().await }
     }
 
-    async fn refresh_views(&mut self) -> Result {
+    /// Joins the new objects to the tables in use.
+    pub async fn join(&mut self) -> Result {
+        self.create_phases(Phase::Attach, Phase::OnOtherTables).await?;
+        if self.plan.has("ROW SECURITY") { self.refresh_views().await } else { Ok(()) }
+    }
+
+    pub async fn create_large_objects(&mut self, objects: &LargeObjects) -> Result {
+        for statement in &objects.creations {
+            self.cluster.run("create the large objects", statement).await?;
+        }
+        for statement in &objects.additions {
+            self.run_or_leave_out("grant", "on a large object", statement).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn refresh_views(&mut self) -> Result {
         let plan = self.plan;
         for view in &plan.relations {
             if view.kind == 'm' && view.is_populated {
@@ -198,7 +206,7 @@ impl Builder<'_> {
         self.create_phases(Phase::Database, Phase::Database).await
     }
 
-    async fn create_phases(&mut self, first: Phase, last: Phase) -> Result {
+    pub async fn create_phases(&mut self, first: Phase, last: Phase) -> Result {
         let (plan, mut refused) = (self.plan, BTreeSet::new());
         for (phase, at) in in_order(plan) {
             let entry = &plan.entries[at];
@@ -224,7 +232,10 @@ impl Builder<'_> {
                     let create = format!("SET ROLE {}; {} SET role = none", quote_identifier(&entry.owner), entry.sql);
                     self.cluster.run(&doing, &create).await?;
                 }
-                _ if phase == Phase::Attach || ["FK CONSTRAINT", "EVENT TRIGGER", "USER MAPPING"].contains(&kind) => {
+                _ if phase == Phase::Attach
+                    || plan.optional.contains(&at)
+                    || ["FK CONSTRAINT", "EVENT TRIGGER", "USER MAPPING"].contains(&kind) =>
+                {
                     if !self.create_if_possible(entry).await? {
                         refused.insert(at);
                     }
@@ -247,7 +258,8 @@ impl Builder<'_> {
         let Some(why) = self.attempt("create it", &creation(entry)?).await? else { return Ok(true) };
         let LeftOut { kind, name, sql } = to_create(entry);
         if let Some(validate) = entry.object.as_ref().and_then(|object| object.validate.clone()) {
-            let unchecked = Entry { sql: format!("{} NOT VALID;", sql.trim_end_matches(';')), ..entry.clone() };
+            let unchecked =
+                Entry { sql: format!("{} NOT VALID;", entry.sql.trim().trim_end_matches(';')), ..entry.clone() };
             if self.attempt("create it", &creation(&unchecked)?).await?.is_none() {
                 let name = format!("{name} ({why})");
                 self.report.left_out.push(LeftOut { kind: "validation of foreign key".into(), name, sql: validate });
@@ -259,7 +271,7 @@ impl Builder<'_> {
         Ok(false)
     }
 
-    async fn run_or_leave_out(&mut self, kind: &str, name: &str, statement: &str) -> Result {
+    pub async fn run_or_leave_out(&mut self, kind: &str, name: &str, statement: &str) -> Result {
         if let Some(why) = self.attempt("restore it", statement).await? {
             self.report.left_out.push(LeftOut {
                 kind: kind.into(),
@@ -271,22 +283,13 @@ impl Builder<'_> {
     }
 
     /// Returns the reason if Postgres refuses the statements. The transaction then goes on without them.
-    async fn attempt(&self, doing: &str, statements: &str) -> Result<Option<String>> {
-        let mut attempts = 1;
-        loop {
-            let tried = self.cluster.run(doing, &format!("SAVEPOINT attempt; {statements}; RELEASE attempt")).await;
-            let why = match tried {
-                Ok(_) => return Ok(None),
-                Err(InstanceError::ObjectRefused { why }) => Some(why),
-                Err(error) if attempts < LOCK_ATTEMPTS && matches!(error.sql_state(), Some("55P03" | "40P01")) => None,
-                Err(error) => return Err(error),
-            };
-            self.cluster.run(doing, "ROLLBACK TO attempt; RELEASE attempt").await?;
-            if why.is_some() {
-                return Ok(why);
+    pub async fn attempt(&self, doing: &str, statements: &str) -> Result<Option<String>> {
+        match self.cluster.run(doing, &format!("SAVEPOINT attempt; {statements}; RELEASE attempt")).await {
+            Ok(_) => Ok(None),
+            Err(InstanceError::ObjectRefused { why }) => {
+                self.cluster.run(doing, "ROLLBACK TO attempt; RELEASE attempt").await.map(|_| Some(why))
             }
-            attempts += 1;
-            tokio::time::sleep(LOCK_PAUSE).await;
+            Err(error) => Err(error),
         }
     }
 }

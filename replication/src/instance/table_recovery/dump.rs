@@ -1,23 +1,28 @@
 //! Reads the table of contents of `pg_dump --format=custom` (`ReadHead` and `ReadToc` in `pg_backup_archiver.c`). It has each object's
 //! SQL, owner and dependencies. In a plain dump, a function's body could imitate the comments that give those facts.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The archive versions 1.14 to 1.16, which Postgres 15 to 18 write.
 const MINORS: std::ops::RangeInclusive<u8> = 14..=16;
 const POST_DATA: i64 = 4;
+pub(super) const PG_CLASS: u32 = 1259;
 
 /// One object, or one addition to an object such as its grants. Entries refer to each other by their index in the list.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Entry {
     /// The OID of the object's catalog. It is 0 for an addition.
     pub class: u32,
     pub oid: u32,
+    /// The number of a column. It is 0 for all other entries.
+    pub column: u16,
     /// As `pg_restore --list` shows it, such as `FK CONSTRAINT`.
     pub kind: String,
     pub tag: String,
     pub sql: String,
+    /// The statement that drops the object, if there is one.
+    pub drop: String,
     pub schema: String,
     pub owner: String,
     pub access_method: String,
@@ -26,10 +31,24 @@ pub(super) struct Entry {
     /// The entry that this one is dropped with: an index's table, a partition's parent, a comment's object.
     pub home: Option<usize>,
     pub object: Option<Object>,
+    /// For a column, a default, a check or a `NOT NULL` of a table.
+    pub part: Option<Part>,
+    /// The running cluster has the object, and `sql` changes it.
+    pub exists: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Part {
+    /// Its definition, which is the same whether a dump has it inside `CREATE TABLE` or not.
+    pub text: String,
+    /// The table's own entry creates it.
+    pub is_inline: bool,
+    /// For a column that stores values, the statement that gives it its type.
+    pub retype: Option<String>,
 }
 
 /// The facts about an entry that only the copy's catalogs have.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Object {
     /// The type and the quoted name, from `pg_identify_object`.
     pub kind: String,
@@ -55,10 +74,37 @@ impl Entry {
         }
     }
 
+    /// It finds the same object in the dump of another moment.
+    pub fn key(&self) -> String {
+        match self.object {
+            Some(_) => self.title(),
+            None => format!("{}\0{}\0{}", self.kind, self.schema, self.tag),
+        }
+    }
+
+    /// It stays the same when the object is renamed.
+    pub fn id(&self) -> (u32, u32, u16) {
+        (self.class, self.oid, self.column)
+    }
+
+    pub fn is_published(&self) -> bool {
+        self.kind.starts_with("PUBLICATION") || self.kind.starts_with("SUBSCRIPTION")
+    }
+
     pub fn title(&self) -> String {
         let (kind, name) = self.names();
         format!("{kind} {name}")
     }
+}
+
+/// The chain of homes, beginning with the entry itself.
+pub(super) fn homes(entries: &[Entry], at: usize) -> impl Iterator<Item = usize> {
+    std::iter::successors(Some(at), move |at| entries[*at].home).take(entries.len())
+}
+
+/// The table of an index or a trigger, the domain of a constraint, or the entry itself.
+pub(super) fn whole(entries: &[Entry], at: usize) -> usize {
+    homes(entries, at).find(|at| entries[*at].is_relation() || entries[*at].home.is_none()).unwrap_or(at)
 }
 
 struct Reader<'a>(&'a [u8]);
@@ -91,7 +137,7 @@ impl<'a> Reader<'a> {
         let (id, _has_data) = (self.number()?, self.number()?);
         let (class, oid) = (self.text()?.parse().ok()?, self.text()?.parse().ok()?);
         let (tag, kind, is_post_data, sql) = (self.text()?, self.text()?, self.number()? == POST_DATA, self.text()?);
-        self.skip_texts(2)?;
+        let (drop, _copy_statement) = (self.text()?, self.text()?);
         let (schema, _tablespace, access_method) = (self.text()?, self.text()?, self.text()?);
         if minor >= 16 {
             let _relkind = self.number()?;
@@ -103,7 +149,7 @@ impl<'a> Reader<'a> {
         }
         let _data_offset = self.bytes(9)?;
         let entry =
-            Entry { class, oid, kind, tag, sql, schema, owner, access_method, is_post_data, ..Entry::default() };
+            Entry { class, oid, kind, tag, sql, drop, schema, owner, access_method, is_post_data, ..Entry::default() };
         Some((id, entry, needs))
     }
 }

@@ -1,13 +1,14 @@
-//! Dumps the definitions of a database of the copy, and adds what its catalogs know about each entry.
+//! Dumps the definitions of a database, in the copy or in the running cluster, and adds what its catalogs know about each entry.
 
 use super::dump::{self, Entry, Object};
 use super::session::{Result, Session, obstacle, oid_array};
 use crate::atomic_files;
-use crate::instance::InstanceConfig;
 use crate::instance::connection::session_options::{LoginRole, options};
 use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
-use crate::remote::conninfo_word;
+use crate::remote::{conninfo_word, write_conninfo};
+use pgstead_types::server_address::ServerAddress;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -44,12 +45,30 @@ struct Described {
 }
 
 pub(super) async fn read(config: &InstanceConfig, copy: Session<'_>, database: &str) -> Result<Vec<Entry>> {
+    let user = copy.run("describe the objects", "SELECT session_user").await?.concat();
+    let (host, port) = (config.run_dir.to_string_lossy().into_owned(), config.port.to_string());
+    let login = [("host", host.as_str()), ("port", port.as_str()), ("user", user.as_str()), ("dbname", database)];
+    describe(copy, dump_definitions(config, &login.map(|(key, value)| conninfo_word(key, value)).join(" ")).await?)
+        .await
+}
+
+/// `cluster` is a session in the database at `address`.
+pub(super) async fn read_live(
+    config: &InstanceConfig,
+    cluster: Session<'_>,
+    address: &ServerAddress,
+) -> Result<Vec<Entry>> {
+    let directory = atomic_files::RemovedOnDrop(config.run_file("recovery-login"));
+    let login =
+        write_conninfo(address, &directory.0, config.owner()).map_err(InstanceError::file("write", &directory.0))?;
+    describe(cluster, dump_definitions(config, &login).await?).await
+}
+
+async fn describe(session: Session<'_>, mut entries: Vec<Entry>) -> Result<Vec<Entry>> {
     let doing = "describe the objects";
-    let user = copy.run(doing, "SELECT session_user").await?.concat();
-    let mut entries = dump_definitions(config, &user, database).await?;
     // A dump takes the schema `public` for granted, but it can be dropped like any other.
     if !entries.iter().any(|entry| entry.kind == "SCHEMA" && entry.tag == "public") {
-        let oid = copy.run(doing, "SELECT to_regnamespace('public')::oid").await?.concat();
+        let oid = session.run(doing, "SELECT to_regnamespace('public')::oid").await?.concat();
         if let Ok(oid) = oid.parse() {
             let (kind, tag, owner) = ("SCHEMA".to_string(), "public".to_string(), "pg_database_owner".to_string());
             entries.push(Entry { class: PG_NAMESPACE, oid, kind, tag, owner, ..Entry::default() });
@@ -58,18 +77,16 @@ pub(super) async fn read(config: &InstanceConfig, copy: Session<'_>, database: &
     let (classes, oids): (Vec<u32>, Vec<u32>) = entries.iter().map(|entry| (entry.class, entry.oid)).unzip();
     let asked = format!("unnest({}, {}) WITH ORDINALITY e (class, id, n)", oid_array(&classes), oid_array(&oids));
     let query = format!("WITH asked AS MATERIALIZED (SELECT * FROM {asked} WHERE class <> 0) {DESCRIBED}");
-    let described = copy.rows(doing, &query).await?;
+    let described = session.rows(doing, &query).await?;
     connect(&mut entries, described);
     Ok(entries)
 }
 
-async fn dump_definitions(config: &InstanceConfig, user: &str, database: &str) -> Result<Vec<Entry>> {
+async fn dump_definitions(config: &InstanceConfig, login: &str) -> Result<Vec<Entry>> {
     let file = config.beside_data("definitions");
     let fixed = "--schema-only --format=custom --no-sync --no-password --no-tablespaces --encoding=UTF8 --exclude-schema=pgstead_link_*";
     let mut args: Vec<String> = fixed.split(' ').map(str::to_string).collect();
-    let (host, port) = (config.run_dir.to_string_lossy().into_owned(), config.port.to_string());
-    let login = [("host", host.as_str()), ("port", port.as_str()), ("user", user), ("dbname", database)];
-    args.push(format!("--dbname={}", login.map(|(key, value)| conninfo_word(key, value)).join(" ")));
+    args.extend([format!("--dbname={login}"), "--lock-wait-timeout=10s".into()]);
     args.push(format!("--file={}", file.display()));
     let settings =
         format!("{} -c lc_monetary=C -c quote_all_identifiers=off", options(config.major, LoginRole::Superuser));

@@ -1,11 +1,14 @@
 //! Starts the copy for pgstead alone, plans, and loads the objects up to the commit. The caller records the proof, and then commits.
 
+use super::comparison::Expectations;
 use super::copy::{self, Prepared};
 use super::definitions::Builder;
 use super::entries;
 use super::outcome::{staging_database, write_proof};
 use super::plan::{self, Plan};
 use super::session::{Result, Session, enter, enter_alone, obstacle, unreachable_cluster};
+use super::undo;
+use super::waits::Waits;
 use crate::atomic_files;
 use crate::instance::disk::control_data::ControlData;
 use crate::instance::disk::directory_copy::CloneProgress;
@@ -13,6 +16,7 @@ use crate::instance::handle::processes::end_private_server;
 use crate::instance::upgrade::private_server::{self, PORT, PrivateServer};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::remote::{Remote, quote_identifier, quote_literal};
+use pgstead_types::Bytes;
 use pgstead_types::backups::{Objects, RecoveryReport, Wanted};
 use pgstead_types::server_address::ServerAddress;
 use serde::{Deserialize, Serialize};
@@ -31,6 +35,9 @@ pub struct LoadOrder {
     /// The running cluster, with a superuser that nothing else uses. Its other sessions are ended.
     pub into: ServerAddress,
     pub dry_run: bool,
+    /// The least space that a member can spare. Only an undo checks it, because its size is known without a dry run.
+    #[serde(default)]
+    pub room: Option<Bytes>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,17 +60,13 @@ impl Instance {
     pub async fn load_objects(&self, order: &LoadOrder, progress: CloneProgress<'_>) -> Result<Loaded> {
         drop(self.take_load());
         let config = InstanceConfig { port: PORT, ..(*self.config()).clone() };
-        end_private_server(&config).await?;
-        let lock = config.data_dir.join("postmaster.pid");
-        atomic_files::remove(&lock).map_err(InstanceError::file("remove", &lock))?;
-        private_server::configure(&config, &ControlData::read(&config).await?).await?;
-        let server = PrivateServer::start(&config, "").await.map_err(|error| InstanceError::SingleUserMode {
-            doing: "start on the copy".into(),
-            why: error.to_string(),
-        })?;
         let mut report = RecoveryReport::default();
-        let loaded = Box::pin(load(&config, order, &mut report, progress)).await;
-        let stopped = server.stop().await;
+        let (loaded, stopped) = if let Objects::Accident(_) = order.wanted.objects {
+            (Box::pin(undo_accident(&config, order, &mut report, progress)).await, Ok(()))
+        } else {
+            let server = start_copy(&config).await?;
+            (Box::pin(load(&config, order, &mut report, progress)).await, server.stop().await)
+        };
         let (open, proof) = match loaded {
             Ok(loaded) => loaded.unzip(),
             Err(InstanceError::ObjectRefused { why }) => {
@@ -88,6 +91,51 @@ impl Instance {
     }
 }
 
+async fn start_copy(config: &InstanceConfig) -> Result<PrivateServer> {
+    end_private_server(config).await?;
+    let lock = config.data_dir.join("postmaster.pid");
+    atomic_files::remove(&lock).map_err(InstanceError::file("remove", &lock))?;
+    private_server::configure(config, &ControlData::read(config).await?).await?;
+    let started = PrivateServer::start(config, "").await;
+    started.map_err(|error| InstanceError::SingleUserMode { doing: "start on the copy".into(), why: error.to_string() })
+}
+
+async fn enter_database(order: &LoadOrder) -> Result<Remote> {
+    let gone =
+        format!("the cluster has no database {}; create it, or recover the whole database", order.wanted.database);
+    enter(&order.into, &order.wanted.database).await?.ok_or_else(|| obstacle(gone))
+}
+
+/// Ends the work of the open transaction. Returns its proof.
+async fn await_commit(cluster: Session<'_>, order: &LoadOrder, progress: CloneProgress<'_>) -> Result<String> {
+    let proof = cluster.run("finish the load", "SELECT gen_random_uuid()").await?.concat();
+    cluster
+        .run("finish the load", &format!("DISCARD TEMP; {}; {AWAIT_COMMIT}", write_proof(&order.into, &proof)))
+        .await?;
+    progress(100);
+    Ok(proof)
+}
+
+/// Like [`load`], from what [`Instance::read_accident`] has stored.
+async fn undo_accident(
+    config: &InstanceConfig,
+    order: &LoadOrder,
+    report: &mut RecoveryReport,
+    progress: CloneProgress<'_>,
+) -> Result<Option<(Remote, String)>> {
+    drop(enter_alone(&order.into).await?);
+    let (leader, address) = (enter_database(order).await?, order.into.with_database(&order.wanted.database));
+    let cluster = Session::Cluster(leader.client());
+    let mut undoing = undo::Undoing::prepare(config, cluster, &address, order.room, progress).await?;
+    if order.dry_run {
+        *report = undoing.describe().await?;
+        return Ok(None);
+    }
+    *report = undoing.run(config, &order.wanted.database).await?;
+    let proof = await_commit(cluster, order, progress).await?;
+    Ok(Some((leader, proof)))
+}
+
 /// Returns the session with the open transaction, and its proof.
 async fn load(
     config: &InstanceConfig,
@@ -99,15 +147,14 @@ async fn load(
     let is_whole = wanted.objects == Objects::Database;
     let mut leader = enter_alone(&order.into).await?;
     if !is_whole {
-        let gone = format!("the cluster has no database {}; create it, or recover the whole database", wanted.database);
-        leader = enter(&order.into, &wanted.database).await?.ok_or_else(|| obstacle(gone))?;
+        leader = enter_database(order).await?;
     }
     let cluster = Session::Cluster(leader.client());
     let extensions = cluster.run(doing, "SELECT extname FROM pg_extension").await?;
     let Prepared { sql, roots, database } = copy::prepare(config, wanted, &extensions).await?;
     let copy = Session::Copy(sql.client());
     let entries = entries::read(config, copy, &database).await?;
-    let (plan, planned) = plan::make(copy, cluster, entries, &roots, wanted.rename.is_some()).await?;
+    let (plan, planned) = plan::make(copy, cluster, entries, &roots, wanted.rename.is_some(), !order.dry_run).await?;
     *report = planned;
     let find = format!("SELECT 1 FROM pg_database WHERE datname = {}", quote_literal(&database));
     if is_whole && !cluster.run(doing, &find).await?.is_empty() {
@@ -123,12 +170,18 @@ async fn load(
         name_database(cluster, &staging, &database).await?;
         Builder { plan: &plan, cluster, report }.finish_database().await?;
     } else {
+        let mut waits = Waits::new(cluster, &order.into.with_database(&database)).await?;
         cluster.run(doing, "BEGIN").await?;
-        Builder { plan: &plan, cluster, report }.create_all(copy, progress).await?;
+        Builder { plan: &plan, cluster, report }.fill(copy, progress).await?;
+        let filled = report.clone();
+        while waits.attempt(Builder { plan: &plan, cluster, report }.join()).await?.is_none() {
+            report.clone_from(&filled);
+        }
     }
-    let proof = cluster.run(doing, "SELECT gen_random_uuid()").await?.concat();
-    cluster.run("finish the load", &format!("{}; {AWAIT_COMMIT}", write_proof(&order.into, &proof))).await?;
-    progress(100);
+    let mut expected = Expectations::default();
+    plan.taken.iter().chain(&plan.compared).for_each(|at| expected.created(&plan.entries, *at));
+    expected.save(config, &database, report).await?;
+    let proof = await_commit(cluster, order, progress).await?;
     Ok(Some((leader, proof)))
 }
 
@@ -158,8 +211,10 @@ async fn fill_database(
     let inside = enter(into, staging).await?.ok_or_else(gone)?;
     let (cluster, doing) = (Session::Cluster(inside.client()), "load the database");
     cluster.run(doing, &format!("BEGIN; {UNLOGGED}")).await?;
-    Builder { plan, cluster, report }.create_all(copy, progress).await?;
-    cluster.run(doing, "COMMIT").await.map(drop)
+    let mut builder = Builder { plan, cluster, report };
+    builder.fill(copy, progress).await?;
+    builder.join().await?;
+    cluster.run(doing, "DISCARD TEMP; COMMIT").await.map(drop)
 }
 
 /// Begins the transaction that makes the database appear. A session in it would prevent the renaming.

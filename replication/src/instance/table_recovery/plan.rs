@@ -1,17 +1,16 @@
 //! Compares the copy's objects with the running cluster, and reports what would come back. It changes nothing.
 
 use super::choice::{Choice, Roots, choose};
-use super::dump::Entry;
+use super::dependents;
+use super::dump::{Entry, PG_CLASS, homes, whole};
+use super::large_objects::{self, LargeObjects};
 use super::rows::{self, Relation};
 use super::session::{Result, Session, oid_array};
 use crate::remote::{quote_identifier, quote_literal};
 use pgstead_types::Bytes;
 use pgstead_types::backups::{LeftOut, RecoveryReport, Returned};
-use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-const PG_CLASS: u32 = 1259;
-const PG_LARGEOBJECT: u32 = 2613;
 /// More obstacles than these mostly repeat one cause.
 const OBSTACLES_MAX: usize = 20;
 
@@ -29,59 +28,92 @@ const LOOK_UP: &str = "DO $$ DECLARE a record; answer text := ''; BEGIN
       PERFORM set_config('pgstead.asked', answer, true);
     END $$; SELECT current_setting('pgstead.asked')";
 
-/// The columns and defaults of other tables that depend on the taken objects. `CASCADE` drops them, and a dump has no entry for them.
-const OF_OTHER_TABLES: &str = "SELECT DISTINCT i.type AS kind, i.identity AS name,
-      CASE WHEN f.oid IS NULL THEN format('ALTER TABLE %s ADD %I %s;', attrelid::regclass, attname, format_type(atttypid, atttypmod))
-        ELSE format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s;', attrelid::regclass, attname, pg_get_expr(adbin, adrelid)) END AS sql,
-      ARRAY[to_json(pg_identify_object_as_address('pg_class'::regclass, attrelid, 0))::text,
-        to_json(pg_identify_object_as_address(classid, objid, objsubid))::text] AS addresses
-    FROM (SELECT class, id FROM taken UNION SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, typarray]) FROM pg_type t
-        WHERE (t.tableoid, t.oid) IN (TABLE taken) OR ('pg_class'::regclass::oid, typrelid) IN (TABLE taken)) used
-      JOIN pg_depend ON (refclassid, refobjid, deptype) = (class, id, 'n') LEFT JOIN pg_attrdef f ON (f.tableoid, f.oid) = (classid, objid)
-      JOIN pg_attribute ON (attrelid, attnum) = (coalesce(adrelid, objid), coalesce(adnum, objsubid))
-      JOIN pg_class c ON c.oid = attrelid AND relkind IN ('r', 'p') AND (f.oid IS NOT NULL OR classid = c.tableoid),
-      pg_identify_object(classid, objid, objsubid) i
-    WHERE (c.tableoid, c.oid) NOT IN (SELECT class, id FROM taken) ORDER BY 1 DESC, 2";
-
-#[derive(Deserialize)]
-struct OfOtherTable {
-    kind: String,
-    name: String,
-    sql: String,
-    /// Of the table, and of its column or default.
-    addresses: [String; 2],
-}
-
 async fn look_up(cluster: Session<'_>, addresses: &[&str]) -> Result<Vec<bool>> {
     let ask = format!("SET LOCAL pgstead.asked = {}; {LOOK_UP}", quote_literal(&format!("[{}]", addresses.join(","))));
     let answer = cluster.run("look for the objects in the cluster", &ask).await?.concat();
     Ok((0..addresses.len()).map(|place| answer.as_bytes().get(place) != Some(&b'0')).collect())
 }
 
-async fn list_lost_columns(
-    copy: Session<'_>,
-    cluster: Session<'_>,
-    plan: &Plan,
-    left_out: &mut Vec<LeftOut>,
-) -> Result {
-    let (classes, oids): (Vec<u32>, Vec<u32>) =
-        plan.taken.iter().map(|at| (plan.entries[*at].class, plan.entries[*at].oid)).unzip();
-    let taken =
-        format!("WITH taken (class, id) AS (SELECT * FROM unnest({}, {}))", oid_array(&classes), oid_array(&oids));
-    let others: Vec<OfOtherTable> =
-        copy.rows("list the dependent columns", &format!("{taken} {OF_OTHER_TABLES}")).await?;
-    let addresses = Vec::from_iter(others.iter().flat_map(|other| &other.addresses).map(String::as_str));
-    let found = look_up(cluster, &addresses).await?;
-    for (OfOtherTable { kind, name, sql, .. }, found) in others.into_iter().zip(found.chunks(2)) {
-        if found == [true, false] && !left_out.iter().any(|one| one.kind == kind && one.name == name) {
-            left_out.push(LeftOut { kind, name, sql });
+/// Takes what the drop of the taken objects has taken with it, if the cluster lacks that. Returns the entries that cannot come back.
+async fn take_dependents(copy: Session<'_>, cluster: Session<'_>, plan: &mut Plan) -> Result<BTreeSet<usize>> {
+    let gone = dependents::list(copy, &mut plan.entries, &plan.taken).await?;
+    let gone = Vec::from_iter(
+        gone.into_iter().filter_map(|at| Some((at, plan.entries[at].object.as_ref()?.address.as_str()))),
+    );
+    let found = look_up(cluster, &Vec::from_iter(gone.iter().map(|(_, address)| *address))).await?;
+    let missing =
+        BTreeSet::from_iter(gone.into_iter().zip(found).filter(|(_, is_found)| !is_found).map(|((at, _), _)| at));
+    let (entries, mut left_out) = (&plan.entries, BTreeSet::new());
+    // The copy has no values of other tables.
+    let has_values = |entry: &Entry| {
+        ["TABLE", "SEQUENCE"].contains(&entry.kind.as_str())
+            || entry.part.as_ref().is_some_and(|part| part.retype.is_some())
+    };
+    for (at, entry) in entries.iter().enumerate() {
+        let is_addition = entry.object.is_none() && entry.home.is_some_and(|home| missing.contains(&home));
+        if !missing.contains(&at) && !is_addition {
+            continue;
+        }
+        if entry.is_published() || homes(entries, at).any(|home| missing.contains(&home) && has_values(&entries[home]))
+        {
+            left_out.insert(at);
+            continue;
+        }
+        let table = whole(entries, at);
+        plan.on_other_tables.extend((entries[table].kind == "TABLE" && !plan.taken.contains(&table)).then_some(at));
+        plan.optional.insert(at);
+        plan.taken.insert(at);
+    }
+    Ok(left_out)
+}
+
+/// A schema that was dropped and created again has lost its owner and its grants. They come back if the schema is wanted.
+async fn check_schemas(cluster: Session<'_>, plan: &mut Plan, roots: &Roots) -> Result<Vec<usize>> {
+    let live = BTreeSet::from_iter(cluster.run("list the schemas", "SELECT oid FROM pg_namespace").await?);
+    let used = BTreeSet::from_iter(plan.taken.iter().map(|at| plan.entries[*at].schema.clone()));
+    let mut compared = Vec::new();
+    for at in 0..plan.entries.len() {
+        let schema = &plan.entries[at];
+        let is_used = schema.kind == "SCHEMA" && (used.contains(&schema.tag) || roots.include(schema));
+        if !is_used || plan.taken.contains(&at) || live.contains(&schema.oid.to_string()) {
+            continue;
+        }
+        let with_additions =
+            Vec::from_iter((0..plan.entries.len()).filter(|one| *one == at || plan.entries[*one].home == Some(at)));
+        if roots.include(schema) {
+            plan.entries[at].exists = true;
+            plan.taken.extend(&with_additions);
+            plan.optional.extend(with_additions);
+        } else {
+            compared.extend(with_additions.into_iter().filter(|one| plan.entries[*one].kind == "ACL"));
+        }
+    }
+    Ok(compared)
+}
+
+/// Takes the large objects that the tables name, and that the cluster lacks.
+async fn take_large_objects(copy: Session<'_>, cluster: Session<'_>, plan: &mut Plan) -> Result {
+    let (doing, list) = ("list the large objects", "SELECT oid FROM pg_largeobject_metadata");
+    let oids = |all: Vec<String>| BTreeSet::from_iter(all.iter().filter_map(|oid| oid.parse::<u32>().ok()));
+    let had = oids(copy.run(doing, list).await?);
+    let missing = if had.is_empty() { had } else { &had - &oids(cluster.run(doing, list).await?) };
+    let mut named = BTreeSet::new();
+    for table in plan.relations.iter().filter(|_| !missing.is_empty()) {
+        named.append(&mut table.find_oids(copy, &missing).await?);
+    }
+    if !named.is_empty() {
+        let named = oid_array(&Vec::from_iter(named));
+        plan.large_objects.add(copy, &format!("oid = ANY ({named})")).await?;
+        for mut pages in rows::list(copy, &[large_objects::PAGES], &[]).await? {
+            pages.filter = format!("WHERE loid = ANY ({named})");
+            plan.relations.push(pages);
         }
     }
     Ok(())
 }
 
 /// A publication of all tables, or of a schema, sends the loaded rows. Its subscribers may still have the old ones, or lack the table.
-async fn list_publications(cluster: Session<'_>, plan: &Plan, left_out: &mut Vec<LeftOut>) -> Result {
+async fn list_publications(cluster: Session<'_>, plan: &Plan, notes: &mut Vec<LeftOut>) -> Result {
     let tables = plan.relations.iter().filter(|one| one.kind == 'r' && !one.is_unlogged);
     let schemas = Vec::from_iter(BTreeSet::from_iter(tables.map(|one| quote_literal(&one.schema)))).join(", ");
     let query = format!(
@@ -90,15 +122,23 @@ async fn list_publications(cluster: Session<'_>, plan: &Plan, left_out: &mut Vec
     );
     for name in cluster.run("list the publications", &query).await? {
         let name = format!("{name} (it sends the loaded rows, so each subscriber needs empty tables of these names)");
-        left_out.push(LeftOut { kind: "subscribers of publication".into(), name, sql: String::new() });
+        notes.push(LeftOut { kind: "subscribers of publication".into(), name, sql: String::new() });
     }
     Ok(())
 }
 
+#[derive(Default)]
 pub(super) struct Plan {
     pub entries: Vec<Entry>,
     pub taken: BTreeSet<usize>,
+    /// The taken entries whose failure does not stop the load.
+    pub optional: BTreeSet<usize>,
+    /// The taken entries that lock a table in use, and therefore come last.
+    pub on_other_tables: BTreeSet<usize>,
+    /// The entries that are not taken, and that the cluster must have all the same.
+    pub compared: Vec<usize>,
     pub relations: Vec<Relation>,
+    pub large_objects: LargeObjects,
 }
 
 impl Plan {
@@ -107,16 +147,18 @@ impl Plan {
     }
 }
 
+/// The copy of a dry run has no rows.
 pub(super) async fn make(
     copy: Session<'_>,
     cluster: Session<'_>,
     entries: Vec<Entry>,
     roots: &Roots,
     is_renamed: bool,
+    has_rows: bool,
 ) -> Result<(Plan, RecoveryReport)> {
     let (doing, is_whole) = ("compare the objects with the cluster", matches!(roots, Roots::Database));
     let mut in_cluster = BTreeMap::<usize, bool>::new();
-    let Choice { taken, left_out, mut obstacles, .. } = loop {
+    let Choice { taken, mut left_out, mut obstacles, .. } = loop {
         let choice = choose(&entries, roots, is_renamed, &in_cluster);
         if choice.unknown.is_empty() {
             break choice;
@@ -126,15 +168,22 @@ pub(super) async fn make(
         let found = look_up(cluster, &addresses).await?;
         in_cluster.extend(choice.unknown.into_iter().zip(found));
     };
+    let mut plan = Plan { entries, taken, ..Plan::default() };
+    if is_whole {
+        plan.large_objects.add(copy, "true").await?;
+    } else if !is_renamed && obstacles.is_empty() {
+        left_out.append(&mut take_dependents(copy, cluster, &mut plan).await?);
+        plan.compared = check_schemas(cluster, &mut plan, roots).await?;
+    }
     let (mut tables, mut extensions, mut roles) = (Vec::<u32>::new(), Vec::<u32>::new(), BTreeSet::<String>::new());
     if is_whole {
-        tables.push(PG_LARGEOBJECT);
+        tables.push(large_objects::PAGES);
         roles.extend(copy.run(doing, "SELECT DISTINCT pg_get_userbyid(lomowner) FROM pg_largeobject_metadata").await?);
     }
-    for &at in &taken {
-        let (entry, name) = (&entries[at], quote_literal(&entries[at].tag));
-        let Some(object) = &entry.object else { continue };
-        tables.extend((entry.class == PG_CLASS).then_some(entry.oid));
+    for &at in &plan.taken {
+        let (entry, name) = (&plan.entries[at], quote_literal(&plan.entries[at].tag));
+        tables.extend((entry.class == PG_CLASS && entry.column == 0).then_some(entry.oid));
+        let Some(object) = entry.object.as_ref().filter(|_| !plan.optional.contains(&at)) else { continue };
         roles.extend(object.roles.clone());
         roles.extend((!entry.owner.is_empty() && entry.kind != "DEFAULT ACL").then(|| entry.owner.clone()));
         if entry.kind == "EXTENSION" {
@@ -168,29 +217,28 @@ pub(super) async fn make(
             quote_identifier(role)
         )
     }));
-    let relations = rows::list(copy, &tables, &extensions).await?;
-    let mut report = describe(&entries, &taken, &left_out, &relations);
+    plan.relations = rows::list(copy, &tables, &extensions).await?;
+    let mut report = describe(&plan, &left_out, is_renamed);
     report.unlisted = obstacles.len().saturating_sub(OBSTACLES_MAX);
     obstacles.truncate(OBSTACLES_MAX);
     report.obstacles = obstacles;
-    let plan = Plan { entries, taken, relations };
     if !is_whole {
-        list_lost_columns(copy, cluster, &plan, &mut report.left_out).await?;
-        list_publications(cluster, &plan, &mut report.left_out).await?;
+        list_publications(cluster, &plan, &mut report.notes).await?;
+        if has_rows && report.obstacles.is_empty() {
+            take_large_objects(copy, cluster, &mut plan).await?;
+        }
     }
     Ok((plan, report))
 }
 
-fn describe(
-    entries: &[Entry],
-    taken: &BTreeSet<usize>,
-    left_out: &BTreeSet<usize>,
-    relations: &[Relation],
-) -> RecoveryReport {
+/// A renamed copy lacks its links to the tables in use on purpose.
+pub(super) fn describe(plan: &Plan, left_out: &BTreeSet<usize>, is_renamed: bool) -> RecoveryReport {
+    let Plan { entries, taken, relations, .. } = plan;
     let mut report =
         RecoveryReport { size: Bytes(relations.iter().map(|one| one.total_bytes).sum()), ..Default::default() };
-    for entry in taken.iter().map(|at| &entries[*at]).filter(|entry| entry.object.is_some() && entry.kind != "DEFAULT")
-    {
+    // A table stands for its defaults.
+    let is_listed = |entry: &&Entry| entry.object.is_some() && (entry.kind != "DEFAULT" || entry.part.is_some());
+    for entry in taken.iter().map(|at| &entries[*at]).filter(is_listed) {
         let (kind, name) = entry.names();
         report.returns.push(Returned { kind, name });
     }
@@ -201,9 +249,16 @@ fn describe(
             Some(place) => report.left_out[place].sql.push_str(&format!("\n{}", entry.sql.trim())),
             None => {
                 places.insert(at, report.left_out.len());
-                report.left_out.push(to_create(entry));
+                let mut listed = to_create(entry);
+                if entry.kind == "COLUMN" {
+                    listed.name += " (its values come back only with `pgstead cluster recover --undo`)";
+                }
+                report.left_out.push(listed);
             }
         }
+    }
+    if is_renamed {
+        report.notes = std::mem::take(&mut report.left_out);
     }
     for table in relations.iter().filter(|one| one.is_unlogged && one.kind == 'r') {
         report.left_out.push(LeftOut {

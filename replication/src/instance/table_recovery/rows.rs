@@ -4,7 +4,8 @@ use super::as_owner::{USUAL_PATH, as_owner};
 use super::session::{Result, Session, oid_array};
 use crate::remote::{quote_identifier, quote_literal};
 use futures::{SinkExt, TryStreamExt};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::pin::pin;
 
 /// Rows that their owner must insert pass through a temporary table, this many bytes at a time.
@@ -17,6 +18,8 @@ const RELATIONS: &str = "SELECT c.oid::regclass AS name, relkind AS kind, nspnam
         WHERE partstrat = 'h' AND relid = ANY (taken) ORDER BY n DESC LIMIT 1), c.oid::regclass) AS target,
       filter, relpersistence = 'u' AS is_unlogged, relispopulated AS is_populated, getdatabaseencoding() AS encoding,
       coalesce(pg_table_size(c.oid), 0) AS bytes, coalesce(pg_total_relation_size(c.oid), 0) AS total_bytes,
+      ARRAY(SELECT quote_ident(attname) FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+        WHERE attrelid = c.oid AND attnum > 0 AND attgenerated = '' AND 'oid'::regtype IN (t.oid, typbasetype)) AS oid_columns,
       ARRAY(SELECT json_build_array(quote_ident(attname), format_type(atttypid, atttypmod), atttypid < 10000) FROM pg_attribute
         WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum) AS columns
     FROM asked, LATERAL (SELECT id, '' AS filter, n FROM unnest(taken) WITH ORDINALITY t (id, n)
@@ -34,7 +37,7 @@ const RUNS_NO_CODE: &str = "SELECT 1 FROM asked JOIN pg_class c ON c.oid = targe
         FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type e ON e.oid = t.typelem WHERE attrelid = c.oid AND attnum > 0)";
 
 /// A table, a materialized view or a sequence of the copy. `name` and `target` are quoted.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct Relation {
     pub name: String,
     /// Its `relkind`.
@@ -43,13 +46,15 @@ pub(super) struct Relation {
     pub owner: String,
     target: String,
     /// An extension's `WHERE` clause for the rows that users have added.
-    filter: String,
+    pub filter: String,
     pub is_unlogged: bool,
     pub is_populated: bool,
     encoding: String,
     pub bytes: u64,
     /// With indexes.
     pub total_bytes: u64,
+    /// These may name large objects.
+    oid_columns: Vec<String>,
     /// The quoted name, the type, and whether the type is built in.
     columns: Vec<(String, String, bool)>,
 }
@@ -94,8 +99,30 @@ impl Relation {
         cluster.run(&doing, &format!("SELECT setval({}, {value})", quote_literal(&self.name))).await.map(drop)
     }
 
-    /// `on_bytes` receives the number of bytes sent so far.
-    pub async fn copy_rows(&self, copy: Session<'_>, cluster: Session<'_>, on_bytes: &(dyn Fn(u64) + Sync)) -> Result {
+    /// The members of `wanted` that the table has in a column of the type `oid`.
+    pub async fn find_oids(&self, copy: Session<'_>, wanted: &BTreeSet<u32>) -> Result<BTreeSet<u32>> {
+        let mut found = BTreeSet::new();
+        if self.kind != 'r' || self.is_unlogged || self.oid_columns.is_empty() {
+            return Ok(found);
+        }
+        let (unread, read) = (|error| copy.failed("find the large objects", error), self.oid_columns.join(", "));
+        let mut rows = pin!(
+            copy.client().copy_out(format!("COPY {} ({read}) TO STDOUT", self.name).as_str()).await.map_err(unread)?
+        );
+        while let Some(row) = rows.try_next().await.map_err(unread)? {
+            let values = String::from_utf8_lossy(&row);
+            found.extend(values.split_whitespace().filter_map(|oid| wanted.get(&oid.parse().ok()?)));
+        }
+        Ok(found)
+    }
+
+    /// `on_bytes` receives the number of bytes sent so far. Returns the number of rows.
+    pub async fn copy_rows(
+        &self,
+        copy: Session<'_>,
+        cluster: Session<'_>,
+        on_bytes: &(dyn Fn(u64) + Sync),
+    ) -> Result<u64> {
         let doing = format!("load the rows of {}", self.name);
         let (unread, unwritten) = (|error| copy.failed(&doing, error), |error| cluster.failed(&doing, error));
         // The rows stay in the database's encoding, because SQL_ASCII may hold any bytes.
@@ -109,7 +136,7 @@ impl Relation {
         let mut source = pin!(copy.client().copy_out(read.as_str()).await.map_err(unread)?);
         let mut next = source.try_next().await.map_err(unread)?;
         if next.is_none() {
-            return Ok(());
+            return Ok(0);
         }
         let asked = format!(
             "WITH asked (target, width) AS (VALUES ({}::regclass, {}))",
@@ -123,7 +150,7 @@ impl Relation {
             cluster.run(&doing, &create).await?;
             write = format!("COPY pg_temp.stage FROM STDIN {encoding}");
         }
-        let mut sent = 0_usize;
+        let (mut sent, mut rows) = (0_usize, 0);
         while next.is_some() {
             let mut sink =
                 pin!(cluster.client().copy_in::<str, bytes::Bytes>(write.as_str()).await.map_err(unwritten)?);
@@ -135,7 +162,7 @@ impl Relation {
                 sink.feed(row).await.map_err(unwritten)?;
                 next = source.try_next().await.map_err(unread)?;
             }
-            sink.as_mut().finish().await.map_err(unwritten)?;
+            rows += sink.as_mut().finish().await.map_err(unwritten)?;
             if is_staged {
                 cluster.run(&doing, &insert).await?;
             }
@@ -143,6 +170,6 @@ impl Relation {
         if is_staged {
             cluster.run(&doing, "DROP TABLE pg_temp.stage").await?;
         }
-        Ok(())
+        Ok(rows)
     }
 }

@@ -12,7 +12,7 @@ pub(super) type Result<T = ()> = std::result::Result<T, InstanceError>;
 /// Both sides must print and read each value alike. The replica role keeps event triggers out of the superuser's statements.
 pub(super) const SAME_TEXT: &str =
     "SET datestyle = ISO; SET intervalstyle = postgres; SET timezone = UTC; SET lc_monetary = 'C';
-    SET extra_float_digits = 3; SET xmloption = content; SET array_nulls = on; SET quote_all_identifiers = off;
+    SET extra_float_digits = 3; SET xmloption = content; SET array_nulls = on; SET quote_all_identifiers = off; SET bytea_output = hex;
     SET session_replication_role = replica";
 
 /// Owners can create types in `pg_temp`, so it comes last. A lock that the load waits for blocks the application's queries too.

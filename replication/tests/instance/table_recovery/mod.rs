@@ -82,7 +82,7 @@ impl Scene {
         let hosts = vec![HostPort { host: "127.0.0.1".into(), port: self.live.port() }];
         let cluster = ServerAddress { hosts, sslmode: SslMode::Require, ..Default::default() };
         let wanted = Wanted { database: "app".into(), objects, rename };
-        LoadOrder { wanted, into: self.carrier.at(&cluster), dry_run: false }
+        LoadOrder { wanted, into: self.carrier.at(&cluster), dry_run: false, room: None }
     }
 
     async fn load(&self, order: &LoadOrder) -> Loaded {
@@ -91,10 +91,11 @@ impl Scene {
 
     async fn recover(&self, objects: Objects, rename: Option<Rename>) -> RecoveryReport {
         let order = self.order(objects, rename);
-        let Loaded { report, proof } = self.load(&order).await;
+        let Loaded { mut report, proof } = self.load(&order).await;
         assert_eq!(report.obstacles, [""; 0]);
         self.copy.instance.commit_objects().await.unwrap();
         assert!(settle_load(&order.into, &proof.unwrap()).await.unwrap());
+        report.left_out.append(&mut self.copy.instance.compare_objects(&order.into).await.unwrap());
         report
     }
 
@@ -134,19 +135,9 @@ async fn a_table_returns_with_its_types_and_the_reported_sql_completes_the_datab
     assert!(planned.proof.is_none() && planned.report.size > Bytes(100_000));
     scene.assert_dump_is(&dropped).await;
     let report = scene.recover(tables(&["orders"]), None).await;
-    assert_eq!(report, planned.report);
-    assert_eq!(
-        left_out(&report),
-        [
-            "view",
-            "view",
-            "materialized view",
-            "table constraint",
-            "publication relation",
-            "table column",
-            "default value"
-        ]
-    );
+    assert_eq!(RecoveryReport { rows: Vec::new(), ..report.clone() }, planned.report);
+    assert_eq!((report.rows[0].table.as_str(), report.rows[0].inserted), ("shop.orders", 500));
+    assert_eq!(left_out(&report), ["publication relation", "table column"]);
     for one in &report.left_out {
         scene.run("ALTER DEFAULT PRIVILEGES FOR ROLE app REVOKE ALL ON TABLES FROM clerk; ALTER DEFAULT PRIVILEGES FOR ROLE app REVOKE ALL ON TYPES FROM clerk").await;
         scene.run(&one.sql).await;
@@ -169,7 +160,7 @@ async fn a_schema_and_a_database_equal_their_dumps() {
     scene.assert_refused(&scene.order(Objects::Database, None), "database app exists").await;
     scene.live.admin().await.batch_execute("DROP DATABASE app WITH (FORCE)").await.unwrap();
     scene.assert_refused(&scene.order(tables(&["orders"]), None), "has no database app").await;
-    scene.recover(Objects::Database, None).await;
+    assert_eq!(left_out(&scene.recover(Objects::Database, None).await), ["rows of unlogged table"]);
     scene.assert_dump_is(&before).await;
     assert_eq!(scene.value("SELECT count(*) FROM shop.mails").await, "2");
     scene.recover(Objects::Database, Some(Rename::As("app2".into()))).await;
@@ -194,7 +185,8 @@ async fn a_taken_name_needs_another_and_the_cluster_keeps_its_own_rows() {
         scene.copy_now().await;
         // The second run finds the objects renamed already.
         scene.load(&LoadOrder { dry_run: true, ..scene.order(objects.clone(), rename.clone()) }).await;
-        scene.recover(objects, rename).await;
+        let report = scene.recover(objects, rename).await;
+        assert!(left_out(&report).iter().all(|kind| *kind == "rows of unlogged table"), "{:#?}", report.left_out);
         assert_eq!(scene.value(&format!("SELECT count(*) FROM {table}")).await, rows);
         assert_eq!(scene.value(counts).await, "500 60 2");
         assert_eq!(scene.value("SELECT count(*) FROM pg_index WHERE NOT indisvalid").await, "0");
@@ -211,11 +203,8 @@ async fn a_partition_rejoins_its_parent_and_a_broken_foreign_key_guards_new_rows
         .await;
     scene.run("CREATE PUBLICATION whole FOR TABLES IN SCHEMA shop").await;
     let report = scene.recover(tables(&["late", "orders"]), None).await;
-    assert!(
-        left_out(&report).ends_with(&["subscribers of publication", "grant", "grant", "validation of foreign key"]),
-        "{:#?}",
-        report.left_out
-    );
+    assert_eq!(report.notes[0].kind, "subscribers of publication");
+    assert!(left_out(&report).ends_with(&["grant", "grant", "validation of foreign key"]), "{:#?}", report.left_out);
     assert_eq!(scene.value("SELECT count(*) FROM shop.events").await, "60");
     assert_eq!(scene.value("SELECT convalidated FROM pg_constraint WHERE conname = 'orders_customer_fkey'").await, "f");
 }
@@ -306,4 +295,23 @@ async fn the_copy_reaches_neither_a_publisher_nor_a_foreign_server() {
         accepted = outside.accept() => assert!(accepted.is_ok()),
         () = scene.run("TABLE shop.far") => panic!("the query has read no foreign server"),
     }
+}
+
+#[tokio::test]
+async fn the_comparison_names_what_is_missing_or_different_after_the_commit() {
+    let scene = Scene::new("").await;
+    scene.run("DROP PUBLICATION feed").await;
+    scene.copy_now().await;
+    scene.run("DROP TABLE shop.orders CASCADE").await;
+    assert_eq!(scene.recover(tables(&["orders"]), None).await.left_out, []);
+    scene
+        .run("DROP INDEX shop.by_note; DROP VIEW shop.first_order; REVOKE SELECT ON shop.open_orders FROM clerk")
+        .await;
+    let found = scene.copy.instance.compare_objects(&scene.order(Objects::Database, None).into).await.unwrap();
+    let mut names = Vec::from_iter(found.iter().map(|one| one.name.as_str()));
+    names.sort_unstable();
+    assert_eq!(
+        names,
+        ["TABLE open_orders (it is missing)", "shop.by_note (it is missing)", "shop.first_order (it is missing)"]
+    );
 }

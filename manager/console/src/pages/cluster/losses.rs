@@ -6,6 +6,8 @@ use crate::widgets::{Card, empty, scrolling, units};
 use maud::{Markup, html};
 use pgstead_api::view::{DataLossView, DataLossesView};
 use pgstead_types::WallTime;
+use pgstead_types::backups::LossKind;
+use uuid::Uuid;
 
 const OBJECTS_SHOWN: usize = 5;
 
@@ -34,26 +36,28 @@ pub(super) fn card(visit: &Visit, shell: &Shell, asked: &Asked, found: Option<&P
             Some(Ok(view)) => {
                 @for warning in &view.warnings { p.note.warn { "Losses may be missing: " (warning) } }
                 @if view.losses.is_empty() { (empty("The restorable WAL has no such loss.", None)) }
-                @else { (scrolling("Losses", list(shell, &view.losses, visit.now))) }
+                @else { (scrolling("Losses", list(visit, shell, view))) }
                 @if view.more { footer { span { "These are the newest. " code { "pgstead backup find" } " shows more." } } }
             }
         }
     })
 }
 
-fn list(shell: &Shell, losses: &[DataLossView], now: WallTime) -> Markup {
+/// A run is one row, with the id of its first loss.
+fn list(visit: &Visit, shell: &Shell, view: &DataLossesView) -> Markup {
+    let lacking = visit.lacking_role("POST", "/v1/clusters/{cluster}/recovery");
     html! {
         table.table {
-            thead { tr { th { "Committed, in UTC" } th { "Transaction" } th { "Lost" } th { "Id" } th { "Restore" } } }
+            thead { tr { th { "Committed, in UTC" } th { "Lost" } th { "Undo in place" } th { "Id" } th { "Restore everything" } } }
             tbody {
-                @for loss in losses {
-                    @let id = loss.id.to_string();
-                    @let more = loss.objects.len().saturating_sub(OBJECTS_SHOWN) as u64 + loss.objects_left_out;
+                @for losses in view.runs() {
+                    @let ((id, at), lost) = (losses[0].start(), DataLossView::worst_first(&losses));
+                    @let id = id.to_string();
+                    @let more = lost.len().saturating_sub(OBJECTS_SHOWN) as u64 + losses.iter().map(|loss| loss.objects_left_out).sum::<u64>();
                     tr {
-                        td { (units::time(&loss.at, now)) }
-                        td { (loss.transaction) }
+                        td { (units::time(at, visit.now)) }
                         td.wraps {
-                            @for object in loss.objects.iter().take(OBJECTS_SHOWN) {
+                            @for (_, object) in lost.iter().take(OBJECTS_SHOWN) {
                                 div {
                                     (object.kind.to_string()) " " strong { (object.description()) }
                                     @if object.schema.is_some() { " in " (object.database) }
@@ -61,6 +65,24 @@ fn list(shell: &Shell, losses: &[DataLossView], now: WallTime) -> Markup {
                                 }
                             }
                             @if more > 0 { div { "and " (more) " more" } }
+                            div.muted {
+                                @match &losses[0].run {
+                                    Some(run) => { "a run of " (run.transactions) " transactions" }
+                                    None => { "transaction " (losses[0].transaction) }
+                                }
+                            }
+                        }
+                        td {
+                            @if lost.iter().any(|(_, object)| object.kind == LossKind::DropDatabase) {
+                                code { "cluster recover --database" }
+                            } @else if let Some(why) = &lacking {
+                                span.muted { (why) }
+                            } @else {
+                                form method="post" action=(shell.link("undo", &[])) {
+                                    input type="hidden" name="key" value=(Uuid::now_v7());
+                                    button.primary name="loss" value=(id) { "What would come back…" }
+                                }
+                            }
                         }
                         td { code.muted { (id) } }
                         td { a href=(shell.link("restore", &[("before", id.as_str())])) { "to just before…" } }

@@ -7,9 +7,11 @@ use crate::backups::Backups;
 use crate::backups::detached_threads::stoppable;
 use anyhow::anyhow;
 use pgstead_api::backend::Rejected;
-use pgstead_backups::{Progress, find_losses};
-use pgstead_types::Tick;
-use pgstead_types::backups::{Loss, LossFilter, LossId, LossKind, Losses, LostObject, Moment, Restorable};
+use pgstead_backups::{Catalog, FoundAccident, Progress, find_losses, plan_across};
+use pgstead_types::backups::{
+    Loss, LossFilter, LossId, LossKind, Losses, LostObject, Moment, Restorable, Target, Undone,
+};
+use pgstead_types::{BackupId, Tick};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +21,61 @@ use tokio::time::timeout;
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(65);
 /// The search for a drop looks past this many later truncations and rewrites of the same table.
 const LOSSES_BEFORE_DROP_MAX: usize = 1000;
+/// `--before-drop` begins before a run that is at most this long. A longer one is more likely a job than a script.
+const RUN_BEFORE_DROP_MAX: Duration = Duration::from_mins(10);
 
-/// The transaction that `--before-drop` means.
+/// An accident, and the backup from which a replay reaches it.
+pub struct Located {
+    pub found: FoundAccident,
+    pub repository: String,
+    pub backup: BackupId,
+    pub warnings: Vec<String>,
+}
+
+/// Takes the repository that has most of the accident.
+pub async fn find_accident(
+    backups: &Backups,
+    source: &str,
+    only: Option<&str>,
+    undone: Undone,
+) -> Result<Located, Rejected> {
+    let search = Search::open(backups, source, only).await?;
+    let _turn = search.take_turn().await?;
+    let (mut best, mut refusals) = (None::<Located>, search.warnings.clone());
+    for (repository, held) in &search.archives {
+        let (held, is_behind, progress) = (Arc::clone(held), held.is_behind, Arc::new(Progress::default()));
+        let work = stoppable(&progress, move |progress| {
+            let target = match undone {
+                Undone::From(id) => Target::BeforeLoss(id),
+                Undone::Transaction(xid) => Target::BeforeTransaction(xid),
+            };
+            let (archive, catalog, plan) = plan_across(held.archive.clone(), Catalog::clone(&held.catalog), &target)?;
+            let mut found = pgstead_backups::find_accident(&archive, &catalog, &plan, undone, progress)?;
+            if archive.cluster != held.archive.cluster {
+                found.obstacle = Some("it is from before a major upgrade".into());
+            }
+            Ok((found, plan.backup.id))
+        });
+        match timeout(search.time_left(), work).await.unwrap_or_else(|_| Err(anyhow!("the search has taken too long")))
+        {
+            Ok((found, backup)) if best.as_ref().is_none_or(|best| best.found.end < found.end) => {
+                let behind =
+                    format!("repository {repository} may lack the newest commits, and so the end of the accident");
+                best = Some(Located {
+                    found,
+                    repository: repository.clone(),
+                    backup,
+                    warnings: Vec::from_iter(is_behind.then_some(behind)),
+                });
+            }
+            Ok(_) => {}
+            Err(why) => refusals.push(format!("repository {repository}: {why:#}")),
+        }
+    }
+    best.ok_or_else(|| refused(refusals.join("; ")))
+}
+
+/// The moment that `--before-drop` means.
 pub struct Dropped {
     pub id: LossId,
     /// The dropped object for each filter, in the same order.
@@ -47,7 +102,7 @@ pub async fn find(
     Search::open(backups, source, only).await?.run(filter, limit).await.map(|(found, _)| found)
 }
 
-/// Finds the newest drop of each wanted table, schema or database. One transaction must have dropped them all.
+/// Finds the newest drop of each wanted table, schema or database. One transaction, or one run, must have dropped them all.
 pub async fn last_drop(
     backups: &Backups,
     source: &str,
@@ -97,6 +152,13 @@ impl<'a> Search<'a> {
         SEARCH_TIME_MAX.saturating_sub(Tick::now().since(self.begun))
     }
 
+    async fn take_turn(&self) -> Result<tokio::sync::SemaphorePermit<'a>, Rejected> {
+        let turn = timeout(self.time_left(), self.backups.search_turns.acquire()).await;
+        turn.ok()
+            .and_then(Result::ok)
+            .ok_or_else(|| refused("other searches of backups are under way; try again later"))
+    }
+
     /// Searches back from the newest backup in growing steps, because the drop is usually recent. Returns the warnings too.
     async fn last_drop(
         &self,
@@ -117,7 +179,10 @@ impl<'a> Search<'a> {
             match newest_drop(&found.losses, &filter) {
                 Some((loss, object)) if complete.iter().any(|held| has_all_wal_after(held, loss)) => {
                     let mut warnings = found.warnings.clone();
-                    let later = found.losses.first().filter(|newest| newest.id != loss.id);
+                    let is_own = |other: &Loss| {
+                        other.id == loss.id || other.run.zip(loss.run).is_some_and(|(one, own)| one.first == own.first)
+                    };
+                    let later = found.losses.first().filter(|newest| !is_own(newest));
                     warnings.extend(later.and_then(|later| Some((later, later.objects.first()?))).map(
                         |(later, it)| {
                             format!(
@@ -126,7 +191,9 @@ impl<'a> Search<'a> {
                             )
                         },
                     ));
-                    return Ok((loss.id, object.clone(), warnings));
+                    let (id, note) = start_of(loss, object);
+                    warnings.extend(note);
+                    return Ok((id, object.clone(), warnings));
                 }
                 // An older table of the same name would come back without a word.
                 Some((loss, _)) => {
@@ -148,8 +215,7 @@ impl<'a> Search<'a> {
     /// Searches every repository, because each may have WAL that the others lack. It fails only if none can be searched.
     /// Also returns the archives that have the newest commits and were searched without a warning.
     async fn run(&self, filter: &LossFilter, limit: usize) -> Result<(Losses, Vec<&Source>), Rejected> {
-        let turn = timeout(self.time_left(), self.backups.search_turns.acquire()).await;
-        let _turn = turn.map_err(|_| refused("other searches of backups are under way; try again later"))?;
+        let _turn = self.take_turn().await?;
         let searches = self.archives.iter().map(|(_, source)| self.run_in(Arc::clone(source), filter.clone(), limit));
         let results = futures::future::join_all(searches).await;
         let (mut found, mut complete, mut warnings) = (Vec::new(), Vec::new(), self.warnings.clone());
@@ -225,6 +291,28 @@ fn newest_drop<'a>(losses: &'a [Loss], filter: &LossFilter) -> Option<(&'a Loss,
     losses.iter().find_map(|loss| Some((loss, loss.objects.iter().find(is_it)?)))
 }
 
+/// A script often drops a table's keys before the table, or empties it first. Returns the moment before all that, and a warning.
+fn start_of(drop: &Loss, object: &LostObject) -> (LossId, Option<String>) {
+    let Some(run) = drop.run.filter(|run| run.first != drop.id && !object.is_made_by_run) else {
+        return (drop.id, None);
+    };
+    let (first, began, id) = (run.first, run.began, drop.id);
+    if drop.at.since(began) > RUN_BEFORE_DROP_MAX {
+        return (
+            id,
+            Some(format!(
+                "the drop is part of a run since {began}; --before {first} gives the data from before that run"
+            )),
+        );
+    }
+    let why = format!(
+        "the drop at {} is part of a run, so the data is from before that run, at {began}, without the rows written in between. \
+         --undo {first} undoes the whole run and keeps those rows, and --before {id} gives the data from just before the drop",
+        drop.at
+    );
+    (first, Some(why))
+}
+
 fn has_all_wal_after(source: &Source, loss: &Loss) -> bool {
     match source.catalog.restorable().as_slice() {
         [_] if loss.cluster != source.archive.cluster => true,
@@ -266,8 +354,20 @@ mod tests {
             cluster: ClusterId::from_u128(1),
             at: Moment(0),
             xid: lsn as u32,
-            objects: vec![LostObject { kind, database, schema, table, oid: 1, rows: None, parents, other_names }],
+            objects: vec![LostObject {
+                kind,
+                database,
+                schema,
+                table,
+                oid: 1,
+                rows: None,
+                parents,
+                other_names,
+                part: None,
+                is_made_by_run: false,
+            }],
             objects_left_out: 0,
+            run: None,
         }
     }
 
@@ -283,6 +383,19 @@ mod tests {
             vec![found(&[9, 5], vec![range(4, 6), range(8, 9)]), found(&[7, 5, 1], vec![range(0, 1), range(5, 8)])];
         assert_eq!(merge(both.clone(), 4), found(&[9, 7, 5, 1], vec![range(0, 1), range(4, 9)]));
         assert!(merge(both, 3).is_cut);
+    }
+
+    #[test]
+    fn a_drop_in_a_short_run_is_recovered_from_before_that_run_unless_the_run_made_the_table() {
+        let first = loss(3, LossKind::Truncate, Some("orders")).id;
+        for (began_s, is_made_by_run, expected, warns) in
+            [(2, false, 3, true), (2, true, 9, false), (601, false, 9, true)]
+        {
+            let run = pgstead_types::backups::LossRun { first, began: Moment(-began_s * 1_000_000), transactions: 2 };
+            let drop = Loss { run: Some(run), ..loss(9, LossKind::DropTable, Some("orders")) };
+            let (id, warning) = start_of(&drop, &LostObject { is_made_by_run, ..drop.objects[0].clone() });
+            assert_eq!((id.0.lsn.0, warning.is_some()), (expected, warns));
+        }
     }
 
     #[test]

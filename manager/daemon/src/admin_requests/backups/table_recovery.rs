@@ -1,18 +1,19 @@
 //! The controller's part of a table recovery: it finds the target, orders the temporary copy, and records the steps of the copy's node.
 
 use super::api_errors::refused;
-use super::losses::last_drop;
+use super::losses::{find_accident, last_drop};
 use crate::admin_requests::node_backend::{NodeBackend, PROPOSE_TIMEOUT};
 use crate::admin_requests::rollback::free_name;
 use crate::backups::carrier::{Login, Recovery};
 use crate::backups::table_recovery::Standing;
 use crate::network::calls::{Declined, Incoming};
 use pgstead_api::backend::Rejected;
-use pgstead_api::backups::{RecoveryAsked, RestoreBody, RestorePurpose};
+use pgstead_api::backups::{RecoveryAsked, RecoveryTarget, RestoreBody, RestorePurpose};
 use pgstead_api::caller::Caller;
 use pgstead_api::view::RestoreView;
-use pgstead_types::backups::{LossFilter, Objects, Target};
-use pgstead_types::record::{Command, OPERATOR, Recovers, RecoveryStep};
+use pgstead_types::backups::{LossFilter, Objects, Target, Undone};
+use pgstead_types::record::{Command, OPERATOR, Recovers, RecoveryStep, SITES};
+use pgstead_types::spec::Runtime;
 use pgstead_types::{Bytes, ClusterId, OperationId, WallTime};
 use std::time::Duration;
 use uuid::Uuid;
@@ -27,13 +28,14 @@ impl NodeBackend {
         asked: RecoveryAsked,
         caller: &Caller,
     ) -> Result<RestoreView, Rejected> {
-        let RecoveryAsked { mut wanted, names_database, target, repository, dry_run } = asked;
+        let RecoveryAsked { mut wanted, names_database, target, mut repository, dry_run } = asked;
         self.ensure_format(OPERATOR, "a table recovery").await?;
         let (record, cluster) = (self.consensus.record(), self.cluster(into)?);
         record.check_can_recover(&cluster)?;
         let (source, mut warnings) = (&cluster.spec.name, Vec::new());
         let is_declared = cluster.spec.databases.contains_key(&wanted.database);
-        if is_declared && wanted.objects == Objects::Database && wanted.rename.is_none() {
+        let (is_undo, mut from_backup) = (matches!(target, RecoveryTarget::Undo(_)), None);
+        if is_declared && !is_undo && wanted.objects == Objects::Database && wanted.rename.is_none() {
             return Err(refused(format!(
                 "the cluster's spec names database {}, so pgstead creates an empty one after a drop. Recover it with \
                  --as, and then swap the two names with ALTER DATABASE ... RENAME in one transaction",
@@ -41,8 +43,42 @@ impl NodeBackend {
             )));
         }
         let target = match target {
-            Some(target) => target,
-            None => {
+            RecoveryTarget::Undo(undone) => {
+                self.ensure_format(SITES, "the undo of an accident").await?;
+                if cluster.spec.environment().runtime == Runtime::Vm {
+                    return Err(refused(
+                        "a cluster in microVMs cannot undo an accident in place; recover its tables with --as",
+                    ));
+                }
+                let located = find_accident(&self.backups, source, repository.as_deref(), undone).await?;
+                let (first, found) = (located.found.accident.first, located.found);
+                if let Some(why) = found.obstacle {
+                    return Err(refused(format!(
+                        "{undone} cannot be undone in place, because {why}; name the tables or the database, and give --before {first}"
+                    )));
+                }
+                warnings = located.warnings;
+                warnings.extend(found.earlier.map(|earlier| {
+                    format!(
+                        "this loss is part of a run, whose earlier transactions stay; --undo {earlier} undoes all of it"
+                    )
+                }));
+                (wanted.database, wanted.objects) = (found.database, Objects::Accident(found.accident));
+                (repository, from_backup) = (Some(located.repository), Some(located.backup));
+                Target::Position(found.end)
+            }
+            RecoveryTarget::At(Target::BeforeLoss(id)) if !names_database => {
+                // The plan of the restore explains an id that is wrong.
+                match find_accident(&self.backups, source, repository.as_deref(), Undone::From(id)).await {
+                    Ok(located) => wanted.database = located.found.database,
+                    Err(_) => {
+                        warnings.push(format!("the database of loss {id} is unknown, so {} is taken", wanted.database))
+                    }
+                }
+                Target::BeforeLoss(id)
+            }
+            RecoveryTarget::At(target) => target,
+            RecoveryTarget::BeforeDrop => {
                 let filter = |schema: Option<&String>, table: Option<&String>| LossFilter {
                     database: names_database.then(|| wanted.database.clone()),
                     schema: schema.cloned(),
@@ -54,7 +90,7 @@ impl NodeBackend {
                         all.iter().map(|one| filter(one.schema.as_ref(), Some(&one.name))).collect()
                     }
                     Objects::Schema(schema) => vec![filter(Some(schema), None)],
-                    Objects::Database => vec![filter(None, None)],
+                    Objects::Database | Objects::Accident(_) => vec![filter(None, None)],
                 };
                 let dropped = last_drop(&self.backups, source, repository.as_deref(), &filters).await?;
                 if let Some(object) = dropped.objects.first() {
@@ -71,7 +107,8 @@ impl NodeBackend {
         };
         self.await_cluster(into, CLEAN_UP_TIME_MAX, |held| held.recovery_to_clean_up().is_none()).await;
         let name = Some(free_name(&record, source, "recovery")?);
-        let body = RestoreBody { purpose: RestorePurpose::Drill, name, repository, ..RestoreBody::default() };
+        let body =
+            RestoreBody { purpose: RestorePurpose::Drill, name, repository, from_backup, ..RestoreBody::default() };
         let recovers = Recovers { operation: OperationId::from_uuid(Uuid::now_v7()), into, wanted, dry_run };
         let mut view = self.begin_copy(&into.to_string(), Some(target), body, Some(caller), Some(recovers)).await?;
         view.warnings.append(&mut warnings);
@@ -106,7 +143,8 @@ impl NodeBackend {
             Some(Bytes(pool.free.0 - (pool.free.0 / 2).min(pool.total.0 / 10)))
         });
         let room = rooms.min();
-        Ok(Standing { stage: into.planned.recovery.ok_or_else(ended)?.stage, room })
+        let recovery = into.planned.recovery.ok_or_else(ended)?;
+        Ok(Standing { stage: recovery.stage, room, report: recovery.report })
     }
 
     /// Cleans up after the cluster's last recovery, unless that is done.

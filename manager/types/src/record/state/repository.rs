@@ -71,6 +71,14 @@ pub struct Seed {
 }
 
 impl Restored {
+    /// The accident for whose undo this is the temporary copy.
+    pub fn accident(&self) -> Option<crate::backups::Accident> {
+        match self.recovers.as_ref()?.wanted.objects {
+            crate::backups::Objects::Accident(accident) => Some(accident),
+            _ => None,
+        }
+    }
+
     /// True for a real restore drill. It must fail where another restore tries again, or uses an older backup.
     pub fn tests_backup(&self) -> bool {
         self.drill && self.recovers.is_none()

@@ -63,6 +63,9 @@ impl Command {
             Self::Access { change: AccessChange::Sso { .. } | AccessChange::LogIn { .. }, .. } => {
                 (OPERATOR, "single sign-on")
             }
+            Self::RestoreCluster { restored, .. } if restored.accident().is_some() => {
+                (SITES, "the undo of an accident")
+            }
             Self::RestoreCluster { restored, .. } if restored.recovers.is_some() => (OPERATOR, "a table recovery"),
             Self::TableRecovery { .. } => (OPERATOR, "a table recovery"),
             Self::Patience { .. } => (SITES, "the patience"),

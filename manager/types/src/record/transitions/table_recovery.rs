@@ -140,7 +140,10 @@ impl Record {
         self.end_operation(at, *operation, failure.clone());
         if !*dry_run {
             let outcome = failure.as_ref().map_or_else(|| "is done".to_string(), |why| format!("failed: {why}"));
-            let message = format!("the recovery of {wanted} as it was at {} {outcome}", recovery.moment);
+            let message = match wanted.objects {
+                crate::backups::Objects::Accident(_) => format!("the undo of {wanted} {outcome}"),
+                _ => format!("the recovery of {wanted} as it was at {} {outcome}", recovery.moment),
+            };
             let data = EventData { succeeded: Some(failure.is_none()), ..EventData::default() };
             self.note_with(at, EventKind::TableRecoveryEnded, message, Some(*into), None, data);
         }

@@ -1,5 +1,6 @@
 //! Tests backups and restores of real clusters through the command line. This file has the helpers that those tests share.
 
+mod accidents;
 mod append_only;
 mod buckets;
 mod crashes;

@@ -1,0 +1,197 @@
+//! The order of an undo in the running cluster: first everything that needs no lock, and then one transaction.
+
+use super::changes::{self, Changes};
+use super::shadow::Shadows;
+use super::spool::{Reading, Spool};
+use super::target::{self, Target};
+use super::{apply, foreign_keys, samples};
+use crate::instance::InstanceConfig;
+use crate::instance::disk::directory_copy::CloneProgress;
+use crate::instance::table_recovery::definitions::{Builder, Phase};
+use crate::instance::table_recovery::dump::whole;
+use crate::instance::table_recovery::session::{Result, Session, obstacle, oid_array};
+use crate::instance::table_recovery::waits::Waits;
+use crate::instance::table_recovery::{as_owner, entries, parts, plan};
+use crate::remote::quote_literal;
+use pgstead_types::Bytes;
+use pgstead_types::backups::{LeftOut, RecoveryReport, Returned};
+use pgstead_types::server_address::ServerAddress;
+use std::collections::BTreeSet;
+
+/// A row is written to the leader's disk about this often: twice into temporary tables, into its table, and into the WAL.
+const COPIES: u64 = 5;
+/// Each round finds the rows that refer to those of the round before. A longer chain is a table that refers to itself.
+const ROUNDS_MAX: u32 = 32;
+
+pub(in crate::instance::table_recovery) struct Undoing<'a> {
+    waits: Waits<'a>,
+    work: Work<'a>,
+}
+
+struct Work<'a> {
+    cluster: Session<'a>,
+    reading: Reading,
+    changes: Changes,
+    targets: Vec<Target>,
+    /// As far as it is known before the transaction.
+    report: RecoveryReport,
+}
+
+fn listed(kind: &str, name: String) -> LeftOut {
+    LeftOut { kind: kind.into(), name, sql: String::new() }
+}
+
+impl<'a> Undoing<'a> {
+    /// `cluster` is a session in the database at `address`. This changes only temporary tables.
+    pub async fn prepare(
+        config: &InstanceConfig,
+        cluster: Session<'a>,
+        address: &ServerAddress,
+        room: Option<Bytes>,
+        progress: CloneProgress<'_>,
+    ) -> Result<Self> {
+        let (mut reading, mut waits) = (Reading::load(config).await?, Waits::new(cluster, address).await?);
+        let size = Bytes(reading.images.iter().flat_map(|image| &image.chunks).map(|chunk| chunk.bytes as u64).sum());
+        if let Some(free) = room.filter(|free| free.0 < size.0.saturating_mul(COPIES)) {
+            let needed = Bytes(size.0.saturating_mul(COPIES));
+            return Err(obstacle(format!(
+                "the undo needs up to {needed}, and a member's pool can spare only {free}; make room first"
+            )));
+        }
+        let mut live = Vec::new();
+        if !reading.before.is_empty() {
+            live = entries::read_live(config, cluster, address).await?;
+            parts::add(cluster, &mut live, |table| reading.defined.contains(&table.key())).await?;
+        }
+        let mut changes = changes::plan(std::mem::take(&mut reading.before), &reading.after, &live);
+        let taken = || changes.plan.taken.iter().map(|at| &changes.plan.entries[*at]);
+        let created = BTreeSet::from_iter(taken().filter(|entry| entry.is_relation()).map(|entry| entry.names().1));
+        changes.plan.relations.extend(reading.materialized_views.drain(..).filter(|view| created.contains(&view.name)));
+        let mut report = RecoveryReport { size, ..plan::describe(&changes.plan, &changes.left_out, false) };
+        report.left_out.extend(reading.unlogged.iter().map(|name| listed("rows of unlogged table", name.clone())));
+        report
+            .removed
+            .extend(changes.removed.iter().map(|entry| entry.names()).map(|(kind, name)| Returned { kind, name }));
+        cluster.run("prepare the undo", &format!("{}; {}", as_owner::FUNCTIONS, target::FUNCTIONS)).await?;
+        let (spool, left_out) = (Spool::open(config)?, &mut report.left_out);
+        let targets = Shadows { cluster, waits: &mut waits, reading: &reading, spool, left_out }
+            .make_all(&created, progress)
+            .await?;
+        let mut work = Work { cluster, reading, changes, targets, report };
+        work.list_unfilled_columns();
+        Ok(Self { waits, work })
+    }
+
+    /// The report of a dry run. It does not know the rows and the objects that Postgres would refuse.
+    pub async fn describe(&self) -> Result<RecoveryReport> {
+        let (mut report, plan) = (self.work.report.clone(), &self.work.changes.plan);
+        let tables = plan.taken.iter().map(|at| whole(&plan.entries, *at)).filter(|table| !plan.taken.contains(table));
+        let tables =
+            BTreeSet::from_iter(tables).into_iter().map(|at| &plan.entries[at]).filter(|entry| entry.kind == "TABLE");
+        let why = "its definition changes, so its writers wait until the undo commits";
+        report.notes.extend(tables.map(|table| listed("lock on table", format!("{} ({why})", table.names().1))));
+        self.work.add_rows(&mut report).await?;
+        Ok(report)
+    }
+
+    /// Makes all changes, and leaves the transaction open.
+    pub async fn run(&mut self, config: &InstanceConfig, database: &str) -> Result<RecoveryReport> {
+        let begin = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_current_xact_id()";
+        let transaction = self.work.cluster.run("begin the undo", begin).await?.concat().parse().ok();
+        let report = loop {
+            if let Some(report) = self.waits.attempt(Box::pin(self.work.change_all())).await? {
+                break RecoveryReport { transaction, ..report };
+            }
+        };
+        std::mem::take(&mut self.work.changes.expected).save(config, database, &report).await?;
+        Ok(report)
+    }
+}
+
+impl Work<'_> {
+    /// A column can come back without its values: its table is unlogged, or has no key.
+    fn list_unfilled_columns(&mut self) {
+        let filled = self.targets.iter().flat_map(|target| target.filled.iter().map(|at| &target.columns[*at].name));
+        let filled = BTreeSet::from_iter(filled.map(|name| format!(".{name}")));
+        for entry in self.changes.plan.taken.iter().map(|at| &self.changes.plan.entries[*at]) {
+            let has_values = !entry.exists && entry.part.as_ref().is_some_and(|part| part.retype.is_some());
+            if has_values && !filled.iter().any(|name| entry.tag.ends_with(name)) {
+                self.report.left_out.push(listed("values of column", entry.tag.clone()));
+            }
+        }
+    }
+
+    async fn add_rows(&self, report: &mut RecoveryReport) -> Result {
+        for target in self.targets.iter().filter(|target| target.copy.is_none()) {
+            samples::add(self.cluster, target, report).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_all(&self) -> Result<RecoveryReport> {
+        let (cluster, mut report) = (self.cluster, self.report.clone());
+        let mut builder = Builder { plan: &self.changes.plan, cluster, report: &mut report };
+        let mut in_use = Vec::new();
+        for entry in &self.changes.removed {
+            in_use.extend(builder.attempt("drop it", &entry.drop).await?.map(|_| entry));
+        }
+        for (name, statement) in &self.changes.owners {
+            builder.run_or_leave_out("owner of", name, statement).await?;
+        }
+        builder.create_phases(Phase::Schemas, Phase::Defaults).await?;
+        builder.create_large_objects(&self.reading.removed_objects).await?;
+        self.change_rows().await?;
+        for target in &self.targets {
+            let Some((table, copy)) = target.live.as_ref().zip(target.copy.as_ref()) else { continue };
+            if let Some(why) =
+                builder.attempt("create it", &apply::copy_statement(cluster, target, table, copy).await?).await?
+            {
+                builder.report.left_out.push(listed("table", format!("{copy} ({why})")));
+            }
+        }
+        builder.create_phases(Phase::AfterRows, Phase::OnOtherTables).await?;
+        builder.refresh_views().await?;
+        // An object that the accident has changed may have used these.
+        for entry in in_use {
+            if builder.attempt("drop it", &entry.drop).await?.is_some() {
+                builder.report.removed.retain(|one| (one.kind.clone(), one.name.clone()) != entry.names());
+            }
+        }
+        for (name, last, is_called) in &self.reading.sequences {
+            // A sequence never goes back.
+            let advance = format!(
+                "SELECT setval(seqrelid, {last}, {is_called}) FROM pg_sequence WHERE seqrelid = to_regclass({})
+                   AND coalesce(sign(seqincrement) * ({last}::numeric - pg_sequence_last_value(seqrelid)) > 0, true)",
+                quote_literal(name)
+            );
+            builder.run_or_leave_out("value of sequence", name, &advance).await?;
+        }
+        // Their rows are gone by now, unless somebody has written to them since.
+        let unlink = format!(
+            "SELECT count(lo_unlink(m.oid)) FROM pg_largeobject_metadata m WHERE oid = ANY ({})
+               AND NOT EXISTS (SELECT FROM pg_largeobject WHERE loid = m.oid)",
+            oid_array(&self.reading.added_objects)
+        );
+        cluster.run("remove the accident's large objects", &unlink).await?;
+        self.add_rows(&mut report).await?;
+        Ok(report)
+    }
+
+    /// Changes the rows again and again, each time without those that have broken a foreign key.
+    async fn change_rows(&self) -> Result {
+        let (cluster, doing) = (self.cluster, "change the rows");
+        let tables = apply::find_tables(cluster, &self.targets).await?;
+        for _ in 0..ROUNDS_MAX {
+            cluster.run(doing, "SAVEPOINT rows").await?;
+            apply::apply_all(cluster, &tables).await?;
+            let conflicts = foreign_keys::check(cluster, &tables).await?;
+            if conflicts.is_empty() {
+                return cluster.run(doing, "RELEASE rows").await.map(drop);
+            }
+            cluster.run(doing, &format!("ROLLBACK TO rows; RELEASE rows; {conflicts}")).await?;
+        }
+        Err(obstacle(format!(
+            "a chain of over {ROUNDS_MAX} restored rows refers to a row that was deleted since; undo that deletion first"
+        )))
+    }
+}
