@@ -1,29 +1,22 @@
-//! Finds the transactions of one accident, and the row versions that each of them has removed and added.
+//! Finds the transactions of one accident.
 
 use super::names::{Key, Names};
 use super::replay::{Commit, Replay};
 use super::runs::{RUN_TIME_MAX, Runs, calc_defined};
 use super::verdict::calc_lost;
+use super::versions::{Files, Scan, Transaction};
 use super::walk::Walk;
 use crate::base_format::manifest::Manifest;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::repository::Archive;
-use crate::wal::extract::{PG_DATABASE, PG_NAMESPACE};
-use crate::wal::layout::{
-    Block, DELETE, HEAP, HEAP2, HOT_UPDATE, INSERT, MULTI_INSERT, Parts, RUNNING_TRANSACTIONS, Relation, STANDBY,
-    UPDATE, length_at, number_at, precedes,
-};
-use crate::wal::piece::{Run, Span};
-use crate::wal::records::Records;
+use crate::wal::extract::{PG_CLASS, PG_DATABASE, PG_NAMESPACE};
+use crate::wal::piece::Run;
 use crate::work::Progress;
-use pgstead_types::backups::{Accident, AccidentStep, LossId, LossKind, Tuples, Undone};
+use pgstead_types::backups::{Accident, AccidentStep, LossId, LossKind, Moment, Undone};
 use pgstead_types::{BackupId, Lsn};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// So many row versions are listed, with 8 bytes of memory each. Beyond them, an undo compares whole tables.
-const TUPLES_MAX: usize = 8_000_000;
+use std::collections::BTreeMap;
 
 pub struct FoundAccident {
     pub accident: Accident,
@@ -47,27 +40,29 @@ struct Follower {
     run: Option<Lsn>,
     /// The names of all databases at the first commit.
     databases: BTreeMap<u32, String>,
-    database: Option<u32>,
     is_database_dropped: bool,
-    /// Each with the ids of its transaction and subtransactions.
-    steps: Vec<(Vec<u32>, AccidentStep)>,
+    steps: Vec<Transaction>,
+    /// The time of the last step's commit.
+    last_at: Option<Moment>,
     /// The other commits from the first one on. `None` if they are not wanted.
-    others: Option<Vec<(Vec<u32>, AccidentStep)>>,
-    /// The files that the steps have created.
-    new_files: BTreeSet<u32>,
+    others: Option<Vec<Transaction>>,
+    files: Files,
 }
 
 impl Follower {
     fn on_commit(&mut self, names: &Names, commit: &Commit) {
         let run = self.runs.on_commit(names, commit).map(|run| run.first);
-        let mut step = AccidentStep { begin: commit.begin, end: commit.end, ..AccidentStep::default() };
+        let mut step =
+            AccidentStep { xid: commit.xid, begin: commit.begin, end: commit.end, ..AccidentStep::default() };
         let dropped = commit.changed.iter().filter(|(key, (_, new))| key.catalog == PG_DATABASE && new.is_none());
         let dropped = dropped.map(|(key, _)| key.oid).find(|oid| names.doomed.get(oid) == Some(&self.first));
         if commit.begin == self.first || dropped.is_some() {
             self.databases.extend(names.all(0, PG_DATABASE).map(|(key, row)| (key.oid, row.name.clone())));
             let defined = calc_defined(names, commit).into_iter().map(|(key, _)| key.database);
             let mut touched = defined.chain(commit.counts.iter().map(|count| count.relation.database));
-            self.database = dropped.or(touched.find(|database| *database != 0));
+            self.files.database = dropped.or(touched.find(|database| *database != 0));
+            let relations = self.files.database.into_iter().flat_map(|database| names.all(database, PG_CLASS));
+            self.files.toast.extend(relations.filter(|(_, row)| row.kind == b't').map(|(_, row)| row.file));
             (self.run, self.is_database_dropped) = (run.filter(|_| !self.is_alone), dropped.is_some());
         } else if self.steps.is_empty() {
             return;
@@ -82,11 +77,12 @@ impl Follower {
             let (old_file, new_file) = (old.as_ref().map(|row| row.file), new.as_ref().map(|row| row.file));
             let has_rows = old.as_ref().is_some_and(|row| row.is_lasting(*key) && matches!(row.kind, b'r' | b'S'));
             step.replaced.extend((has_rows && old_file != new_file).then_some(key.oid));
-            self.new_files.extend(new_file.filter(|_| old_file != new_file));
+            self.files.new.extend(new_file.filter(|_| old_file != new_file));
         }
         let lost = calc_lost(names, commit, Some(u64::MAX));
         step.replaced.extend(lost.iter().filter(|one| one.kind == LossKind::DropColumn).map(|one| one.key.oid));
         self.steps.push((commit.xids.clone(), step));
+        self.last_at = Some(commit.at);
     }
 
     /// Returns the reason why a hot standby cannot show the accident, if there is one.
@@ -134,12 +130,15 @@ pub fn find_accident(
             "no transaction commits at {undone}; `pgstead backup find` lists the losses"
         )));
     };
-    let (xid, end, transactions) = (xids[0], last.end, follower.steps.len() as u32);
-    if follower.database.is_none() {
+    let (xid, mut end, transactions) = (xids[0], last.end, follower.steps.len() as u32);
+    let scan = Scan { archive, catalog, progress };
+    if follower.files.database.is_none() {
         // A transaction that has only inserted rows is not counted in the extracts.
-        read_tuples(archive, catalog, &run.between(run.from, end), &mut follower, progress)?;
+        scan.read_versions(&run.between(run.from, end), &mut follower.files, &mut follower.steps, &mut [])?;
+    } else if let Some(last_at) = follower.last_at.filter(|_| !is_alone && !follower.files.new.is_empty()) {
+        end = scan.end_of_loads(&run.between(end, run.to), &follower.files, last_at)?.unwrap_or(end);
     }
-    let database = follower.database.and_then(|oid| follower.databases.remove(&oid));
+    let database = follower.files.database.and_then(|oid| follower.databases.remove(&oid));
     let database =
         database.ok_or_else(|| Error::Refused(format!("transaction {xid} has changed nothing in a database")))?;
     if follower.is_database_dropped {
@@ -173,85 +172,15 @@ pub fn read_steps(
     if follower.steps.len() != accident.transactions as usize {
         return Err(Error::Refused("the repository has changed since the accident was looked up; try again".into()));
     }
-    read_tuples(archive, catalog, &run.between(run.from, end), &mut follower, progress)?;
-    let loads = follower.others.into_iter().flatten().filter(|(_, step)| !step.tuples.is_empty());
+    let mut others = follower.others.unwrap_or_default();
+    Scan { archive, catalog, progress }.read_versions(
+        &run.between(run.from, end),
+        &mut follower.files,
+        &mut follower.steps,
+        &mut others,
+    )?;
+    let loads = others.into_iter().filter(|(_, step)| !step.tuples.is_empty());
     let mut steps = Vec::from_iter(follower.steps.into_iter().chain(loads).map(|(_, step)| step));
     steps.sort_by_key(|step| step.begin);
     Ok(steps)
-}
-
-/// Reads the WAL backwards, until a list of running transactions shows that no step had begun.
-fn read_tuples(
-    archive: &Archive,
-    catalog: &Catalog,
-    wal: &[Span],
-    follower: &mut Follower,
-    progress: &Progress,
-) -> Result<()> {
-    let Follower { steps, others, database, new_files, .. } = follower;
-    let oldest =
-        steps.iter().map(|(xids, _)| xids[0]).reduce(|one, other| if precedes(one, other) { one } else { other });
-    let count = steps.len();
-    let mut all = Vec::from_iter(steps.iter_mut().chain(others.iter_mut().flatten()));
-    let places: BTreeMap<u32, usize> =
-        all.iter().enumerate().flat_map(|(place, (xids, _))| xids.iter().map(move |xid| (*xid, place))).collect();
-    let mut room = TUPLES_MAX;
-    for span in wal.iter().rev() {
-        progress.check()?;
-        let (bytes, mut is_early) = (span.piece.read(archive)?, false);
-        let mut records = Records::new(&bytes, span.piece.from, catalog.chain.segment_size);
-        while let Some(record) = records.next().filter(|record| record.end <= span.to) {
-            let mut blocks = Vec::new();
-            let parts = Parts::split(records.last_bytes(), &mut |block| blocks.push(block));
-            let Some(parts) = parts.filter(|_| span.from < record.end) else { continue };
-            if (parts.manager, parts.kind()) == (STANDBY, RUNNING_TRANSACTIONS) {
-                is_early |= number_at(parts.main, 12).zip(oldest).is_some_and(|(next, oldest)| !precedes(oldest, next));
-            }
-            let Some(&place) = places.get(&parts.xid).filter(|_| matches!(parts.manager, HEAP | HEAP2)) else {
-                continue;
-            };
-            let Some(Relation { database: found, file }) = blocks.first().map(|block| block.relation) else { continue };
-            let is_load = (parts.manager, parts.kind()) == (HEAP2, MULTI_INSERT) && new_files.contains(&file);
-            if found == 0 || (place >= count && !is_load) || *database.get_or_insert(found) != found {
-                continue;
-            }
-            let unknown = || Error::Refused(format!("the WAL record at {} is not understood", record.begin));
-            let mut changed = calc_tuples(&parts, &blocks).ok_or_else(unknown)?;
-            let number = changed.removed.len() + changed.added.len();
-            if number > 0 {
-                let listed = all[place].1.tuples.entry(file).or_insert_with(|| Some(Tuples::default()));
-                match (listed.as_mut(), room.checked_sub(number)) {
-                    (Some(tuples), Some(left)) => {
-                        tuples.removed.append(&mut changed.removed);
-                        tuples.added.append(&mut changed.added);
-                        room = left;
-                    }
-                    _ => room += listed.take().map_or(0, |tuples| tuples.removed.len() + tuples.added.len()),
-                }
-            }
-        }
-        if is_early {
-            return Ok(());
-        }
-    }
-    Err(Error::Refused("the transaction began before the oldest WAL that the repository has without a gap".into()))
-}
-
-/// The layouts are those of Postgres' `heapam_xlog.h`. A record that only locks a row gives no version.
-fn calc_tuples(record: &Parts<'_>, blocks: &[Block]) -> Option<Tuples> {
-    let (first, mut tuples) = (blocks.first()?, Tuples::default());
-    let at = |block: &Block, offset: usize| Some((block.number, length_at(record.main, offset)? as u16));
-    match (record.manager, record.kind()) {
-        (HEAP, INSERT) => tuples.added.push(at(first, 0)?),
-        (HEAP, DELETE) => tuples.removed.push(at(first, 4)?),
-        (HEAP, UPDATE | HOT_UPDATE) => {
-            tuples.removed.push(at(blocks.iter().find(|block| block.id == 1).unwrap_or(first), 4)?);
-            tuples.added.push(at(first, 12)?);
-        }
-        (HEAP2, MULTI_INSERT) => {
-            tuples.added.extend(record.inserted_lines()?.iter().map(|line| (first.number, *line as u16)))
-        }
-        _ => {}
-    }
-    Some(tuples)
 }

@@ -2,7 +2,7 @@
 //!
 //! From the bottom: `image` and `tuples` read pages, `names` reads rows, and `stored` reads a backup. `replay` moves the catalogs
 //! through the WAL that `walk` supplies. `verdict` says what a commit has destroyed, and `runs` which commits belong together.
-//! `judge` and `search` list losses, `accident` describes one for its undo, and `needed` lists files.
+//! `judge` and `search` list losses, `accident` describes one with its row `versions`, and `needed` lists files.
 
 mod accident;
 mod image;
@@ -16,6 +16,7 @@ mod search;
 mod stored;
 mod tuples;
 mod verdict;
+mod versions;
 mod walk;
 
 pub use accident::{FoundAccident, find_accident, read_steps};

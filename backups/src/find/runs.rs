@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The longest pause within a run. A longer one would join more work that has nothing to do with the accident.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+pub const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// It bounds a run's memory, and the WAL that is read to find its end.
 pub const RUN_TIME_MAX: Duration = Duration::from_hours(1);
 

@@ -29,7 +29,7 @@ pub const CATALOGS: [u32; 10] =
 
 /// Flags of a delete: it takes back the insert of an `ON CONFLICT`; it is an update that moves the row to another partition.
 const IS_SPECULATIVE: u8 = 0x08;
-const IS_MOVE: u8 = 0x10;
+pub const IS_MOVE: u8 = 0x10;
 /// Of the two hash tables. A piece has at most some 200,000 counts, so a slot stays short.
 const SLOTS: usize = 1024;
 /// So many counts of a slot are compared before another one is added.

@@ -13,7 +13,8 @@ use http::Method;
 use maud::{Markup, html};
 use pgstead_api::Code;
 use pgstead_api::percent::encode;
-use pgstead_api::view::{OperationStateView, RecoveredObjectView, RestoreView, TableRecoveryView};
+use pgstead_api::view::{ClusterView, OperationStateView, RecoveredObjectView, RestoreView, TableRecoveryView};
+use pgstead_types::FindingCode;
 use pgstead_types::text::shell_word;
 use serde_json::json;
 use uuid::Uuid;
@@ -62,7 +63,14 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(fields): 
     let more = view.as_ref().map_or_else(|_| html! {}, |view| report(&name, fields.text("loss"), view));
     let title = if view.as_ref().is_ok_and(|view| view.dry_run) { "Dry run of the undo" } else { "Undo" };
     let next = (format!("{}/backups", paths::cluster(&name)), "Show the backups".to_string());
-    let stage = view.map(|view| stage(&view));
+    let mut stage = view.as_ref().map(stage).map_err(Clone::clone);
+    if let (Ok(view), Ok(Stage::Running(text))) = (&view, &mut stage) {
+        // The temporary copy's finding has the step, and names a blocking session.
+        let copy = visit.get::<ClusterView>(&format!("/v1/clusters/{}", view.copy)).await;
+        let step =
+            copy.into_iter().flat_map(|copy| copy.findings).find(|finding| finding.code == FindingCode::Restoring);
+        *text = step.map_or_else(|| text.clone(), |finding| finding.message);
+    }
     Progress { subject: Subject::cluster(&name), title, section: Section::Clusters, stage, next, more }.show(&visit)
 }
 

@@ -67,6 +67,7 @@ pub struct Accident {
 /// One transaction of an accident.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccidentStep {
+    pub xid: u32,
     /// Its commit record begins here, and ends at `end`.
     pub begin: Lsn,
     pub end: Lsn,
@@ -76,7 +77,12 @@ pub struct AccidentStep {
     pub replaced: BTreeSet<u32>,
     /// The row versions that it has removed and added, by the number of their file. `None` if there are too many to list.
     pub tuples: BTreeMap<u32, Option<Tuples>>,
+    /// For each listed version that an `UPDATE` has removed or added, the first version of its row. A row may have moved to another partition.
+    pub origins: BTreeMap<RowVersion, RowVersion>,
 }
+
+/// The file, the block and the line.
+pub type RowVersion = (u32, u32, u16);
 
 /// Each is a `ctid`: the block, and the line in it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

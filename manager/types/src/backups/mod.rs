@@ -10,7 +10,7 @@ mod policy;
 mod recovery_key;
 mod table_recovery;
 
-pub use accident::{Accident, AccidentStep, STANDBY_LIMITS_FILE, Tuples, Undone};
+pub use accident::{Accident, AccidentStep, RowVersion, STANDBY_LIMITS_FILE, Tuples, Undone};
 pub use credentials::Credentials;
 pub use location::{AccessKey, Location, Place, Service};
 pub use loss::{Loss, LossFilter, LossId, LossKind, LossRun, Losses, LostObject, MANY_ROWS, NeededTables, ROWS_LEAST};

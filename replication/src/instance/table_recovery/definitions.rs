@@ -253,7 +253,7 @@ impl Builder<'_> {
         Ok(!self.cluster.run("look up a role", &query).await?.is_empty())
     }
 
-    /// For an object that depends on the cluster's present state. A foreign key whose rows have lost their partners still guards new rows.
+    /// For an object that depends on the cluster's present state. A foreign key or a check that some rows break still guards new rows.
     async fn create_if_possible(&mut self, entry: &Entry) -> Result<bool> {
         let Some(why) = self.attempt("create it", &creation(entry)?).await? else { return Ok(true) };
         let LeftOut { kind, name, sql } = to_create(entry);
@@ -261,8 +261,9 @@ impl Builder<'_> {
             let unchecked =
                 Entry { sql: format!("{} NOT VALID;", entry.sql.trim().trim_end_matches(';')), ..entry.clone() };
             if self.attempt("create it", &creation(&unchecked)?).await?.is_none() {
-                let name = format!("{name} ({why})");
-                self.report.left_out.push(LeftOut { kind: "validation of foreign key".into(), name, sql: validate });
+                let (name, what) =
+                    (format!("{name} ({why})"), if entry.kind == "FK CONSTRAINT" { "foreign key" } else { "check" });
+                self.report.left_out.push(LeftOut { kind: format!("validation of {what}"), name, sql: validate });
                 return Ok(true);
             }
         }

@@ -43,8 +43,17 @@ pub(super) struct Part {
     pub text: String,
     /// The table's own entry creates it.
     pub is_inline: bool,
-    /// For a column that stores values, the statement that gives it its type.
-    pub retype: Option<String>,
+    /// For a column that stores values.
+    pub stored: Option<StoredColumn>,
+}
+
+/// All names are quoted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct StoredColumn {
+    pub table: String,
+    pub name: String,
+    /// Its type, without the collation.
+    pub kind: String,
 }
 
 /// The facts about an entry that only the copy's catalogs have.
@@ -57,7 +66,7 @@ pub(super) struct Object {
     pub address: String,
     /// The roles that a policy names.
     pub roles: Vec<String>,
-    /// For a foreign key, the statement that validates it.
+    /// For a foreign key or a check of a table, the statement that validates it.
     pub validate: Option<String>,
 }
 

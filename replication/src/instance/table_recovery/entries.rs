@@ -24,7 +24,7 @@ const ADDITIONS: [&str; 6] = ["ACL", "COMMENT", "SECURITY LABEL", "SEQUENCE OWNE
 const DESCRIBED: &str = "SELECT n - 1 AS at,
       json_build_object('kind', i.type, 'name', i.identity, 'address', to_json(a)::text,
         'roles', ARRAY(SELECT pg_get_userbyid(unnest(polroles)) FROM pg_policy p WHERE (p.tableoid, p.oid) = (class, id) AND polroles <> '{0}'),
-        'validate', CASE WHEN contype = 'f' THEN format('ALTER TABLE %s VALIDATE CONSTRAINT %I;', conrelid::regclass, conname) END) AS object,
+        'validate', CASE WHEN contype IN ('f', 'c') AND conrelid <> 0 THEN format('ALTER TABLE %s VALIDATE CONSTRAINT %I;', conrelid::regclass, conname) END) AS object,
       (SELECT ARRAY[refclassid, refobjid]::int8[] FROM pg_depend WHERE (classid, objid, objsubid) = (class, id, 0) AND deptype IN ('a', 'i')
          AND refclassid IN ('pg_class'::regclass, 'pg_type'::regclass) AND refobjid = coalesce(tgrelid, refobjid) LIMIT 1) AS home,
       (SELECT ARRAY[nspname, pg_get_userbyid(extowner)] FROM pg_extension x JOIN pg_namespace s ON s.oid = extnamespace

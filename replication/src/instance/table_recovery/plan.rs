@@ -47,7 +47,7 @@ async fn take_dependents(copy: Session<'_>, cluster: Session<'_>, plan: &mut Pla
     // The copy has no values of other tables.
     let has_values = |entry: &Entry| {
         ["TABLE", "SEQUENCE"].contains(&entry.kind.as_str())
-            || entry.part.as_ref().is_some_and(|part| part.retype.is_some())
+            || entry.part.as_ref().is_some_and(|part| part.stored.is_some())
     };
     for (at, entry) in entries.iter().enumerate() {
         let is_addition = entry.object.is_none() && entry.home.is_some_and(|home| missing.contains(&home));

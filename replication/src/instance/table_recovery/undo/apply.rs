@@ -3,7 +3,7 @@
 //! A row is changed only if it is still as the shadow has read it. A row that a constraint refuses becomes a conflict, and the others go on.
 
 use super::tables::{self, Column, Table};
-use super::target::{Target, array, on_table, pick, text_of};
+use super::target::{Target, array, on_table, text_of};
 use crate::instance::table_recovery::as_owner::{USUAL_PATH, as_owner, plain_rights};
 use crate::instance::table_recovery::session::{Result, Session, obstacle, oid_array};
 use crate::remote::{quote_identifier, quote_literal};
@@ -98,30 +98,34 @@ async fn apply(cluster: Session<'_>, target: &Target, table: &Table) -> Result {
     );
     let needed = cluster.run(&doing, &survey).await?;
     let changed = Vec::from_iter(needed.iter().filter_map(|at| with_place(&at.parse().ok()?)));
-    // A column that has got its type back prints its values differently.
-    let has_same_type = |(_, column): &(usize, &Column)| {
-        target
-            .live
-            .as_ref()
-            .and_then(|live| live.column(&column.name))
-            .is_some_and(|read| read.exact_kind == column.exact_kind)
+    // A column that has got its type back has converted its values.
+    let as_read = |&(at, column): &(usize, &Column)| {
+        let (text, read) =
+            (format!("s.live[{}]", at + 1), target.live.as_ref().and_then(|live| live.column(&column.name)));
+        match read.filter(|read| read.exact_kind != column.exact_kind) {
+            Some(read) => format!(
+                "CASE WHEN {text} IS NOT NULL THEN format('%s', {text}::{}::{}) END",
+                read.exact_kind, column.exact_kind
+            ),
+            None => text,
+        }
     };
-    let compared = Vec::from_iter(target.present.iter().filter_map(with_place).filter(has_same_type));
+    let compared = Vec::from_iter(target.present.iter().filter_map(with_place));
     let is_as_read = format!(
         "s.id BETWEEN $1 AND $2 AND {matches} AND {} = {}",
         array(compared.iter().map(|(_, column)| text_of(column))),
-        pick("s.live", compared.iter().map(|(at, _)| at))
+        array(compared.iter().map(as_read))
     );
+    // A value in a column that was added since is later work.
+    let added = table.columns.iter().filter(|column| target.place(&column.name).is_none());
+    let has_no_more = String::from_iter(added.map(|column| format!(" AND num_nulls(t.{}) = 1", column.name)));
     let noted = |change: String| {
         format!("WITH done AS ({change} RETURNING s.id) INSERT INTO pg_temp.tried SELECT id FROM done")
     };
     let mut tried = Vec::new();
-    tried.extend(
-        needed
-            .iter()
-            .any(|it| it == "delete")
-            .then(|| noted(format!("DELETE FROM ONLY {name} t USING {shadow} s WHERE {deletes} AND {is_as_read}"))),
-    );
+    tried.extend(needed.iter().any(|it| it == "delete").then(|| {
+        noted(format!("DELETE FROM ONLY {name} t USING {shadow} s WHERE {deletes} AND {is_as_read}{has_no_more}"))
+    }));
     tried.extend((!changed.is_empty()).then(|| {
         noted(format!("UPDATE ONLY {name} t SET {} FROM {shadow} s WHERE {updates} AND {is_as_read}", set(&changed)))
     }));
@@ -141,7 +145,11 @@ async fn apply(cluster: Session<'_>, target: &Target, table: &Table) -> Result {
         return Ok(());
     }
     let asked = format!("WITH asked (target) AS (VALUES ({}::regclass)) {SWITCHES}", table.oid);
-    let switches: Vec<Switch> = cluster.rows("list the triggers", &asked).await?;
+    let mut switches: Vec<Switch> = cluster.rows("list the triggers", &asked).await?;
+    for (_, column) in changed.iter().filter(|(_, column)| column.is_always) {
+        let generated = format!("ALTER TABLE {name} ALTER {} SET GENERATED", column.name);
+        switches.push(Switch { before: format!("{generated} BY DEFAULT"), after: format!("{generated} ALWAYS") });
+    }
     let failed = format!(
         "SELECT s.id, coalesce(why, 'it was changed since') FROM {shadow} s LEFT JOIN pg_temp.tried d USING (id)
          WHERE why IS NOT NULL OR d.id IS NULL AND ({deletes} OR {updates})"

@@ -3,7 +3,7 @@
 //! An object is changed back only if the accident has changed it, and nobody has since. The comparison after the commit lists the others.
 
 use crate::instance::table_recovery::comparison::{Expectations, lines};
-use crate::instance::table_recovery::dump::{Entry, homes, statements};
+use crate::instance::table_recovery::dump::{Entry, homes, statements, whole};
 use crate::instance::table_recovery::plan::Plan;
 use crate::remote::quote_identifier;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ const REPLACEABLE: [&str; 10] = [
 ];
 /// These hold no data either, but other objects may depend on them. So they are replaced without a drop.
 const ROUTINES_AND_VIEWS: [&str; 3] = ["VIEW", "FUNCTION", "PROCEDURE"];
+/// The accident's version of these could refuse the old rows. If the old version cannot be validated, it still guards new rows.
+const DROPPED_FIRST: [&str; 2] = ["FK CONSTRAINT", "CHECK CONSTRAINT"];
 
 #[derive(Default)]
 pub(super) struct Changes {
@@ -67,17 +69,48 @@ fn replacement(entry: &Entry, damaged: &Entry) -> Option<String> {
             Some(Vec::from_iter(statements(&entry.sql).into_iter().filter(is_needed)).join("\n"))
         }
         "COMMENT" | "SCHEMA" => Some(entry.sql.clone()),
-        "COLUMN" => entry.part.as_ref()?.retype.clone(),
+        "COLUMN" => {
+            let (column, now) = (entry.part.as_ref()?.stored.as_ref()?, &damaged.part.as_ref()?.stored.as_ref()?.kind);
+            let (alter, name, kind, typed) =
+                (format!("ALTER TABLE {}", column.table), &column.name, &column.kind, text(entry));
+            // A cast to a narrower type would cut later values. Unlike a query, a check sees the rows that a policy hides.
+            let check = "later_values_must_fit_the_old_type";
+            Some(format!(
+                "{alter} ADD CONSTRAINT {check} CHECK (format('%s', {name}::{kind}::{now}) = format('%s', {name}));\n\
+                 {alter} DROP CONSTRAINT {check};\n{alter} ALTER {name} TYPE {typed} USING {name}::{kind};"
+            ))
+        }
+        _ if DROPPED_FIRST.contains(&kind) => Some(entry.sql.clone()),
         _ if REPLACEABLE.contains(&kind) => Some(format!("{}\n{}", damaged.drop, entry.sql)),
         _ if ROUTINES_AND_VIEWS.contains(&kind) => Some(entry.sql.replacen("CREATE ", "CREATE OR REPLACE ", 1)),
         _ => None,
     }
 }
 
-pub(super) fn plan(before: Vec<Entry>, after: &[Entry], live: &[Entry]) -> Changes {
+/// Takes the types, functions and the like that the taken entries need, and that were dropped after the accident.
+fn take_needs(before: &[Entry], live: &[Entry], changes: &mut Changes) {
+    let (keys, ids) = (by_key(live), BTreeSet::from_iter(live.iter().map(Entry::id)));
+    let mut waiting = Vec::from_iter(changes.plan.taken.iter().copied());
+    while let Some(at) = waiting.pop() {
+        for need in before[at].needs.iter().map(|need| whole(before, *need)) {
+            let is_gone = !keys.contains_key(&before[need].key()) && !ids.contains(&before[need].id());
+            if is_gone && before[need].kind != "TABLE" && !changes.plan.taken.contains(&need) {
+                for part in (0..before.len()).filter(|part| whole(before, *part) == need) {
+                    changes.plan.taken.insert(part);
+                    changes.expected.created(before, part);
+                    waiting.push(part);
+                }
+            }
+        }
+    }
+}
+
+/// `defined` has the keys of the relations whose definitions the accident's own transactions have changed.
+pub(super) fn plan(before: Vec<Entry>, after: &[Entry], live: &[Entry], defined: &BTreeSet<String>) -> Changes {
     let (damaged, now, mut changes) = (by_key(after), by_key(live), Changes::default());
     let (renamed, mut replaced) = (calc_renamed(&before, after), BTreeMap::<usize, String>::new());
-    let Changes { plan: Plan { taken, .. }, owners, left_out, expected, .. } = &mut changes;
+    let remaining = BTreeSet::from_iter(damaged.keys());
+    let Changes { plan: Plan { taken, .. }, removed, owners, left_out, expected } = &mut changes;
     for (at, entry) in before.iter().enumerate() {
         let (key, kind) = (entry.key(), entry.kind.as_str());
         let (damaged, now) = (damaged.get(&key).copied(), now.get(&key).copied());
@@ -90,7 +123,12 @@ pub(super) fn plan(before: Vec<Entry>, after: &[Entry], live: &[Entry]) -> Chang
                 .is_some_and(|home| replaced.contains_key(&home) && REPLACEABLE.contains(&before[home].kind.as_str()));
         let is_new_schema = kind == "SCHEMA" && damaged.is_some_and(|damaged| damaged.oid != entry.oid);
         let has_owner = entry.object.is_some() && entry.part.is_none() && (entry.home.is_none() || entry.is_relation());
+        let is_others = |table: &Entry| {
+            table.kind == "TABLE" && !defined.contains(&table.key()) && !remaining.contains(&table.key())
+        };
         match (damaged, now) {
+            // Another session has dropped this table during the run.
+            _ if is_others(&before[whole(&before, at)]) => {}
             _ if is_in_new_table && entry.part.as_ref().is_some_and(|part| part.is_inline) => {}
             (None, None) if entry.is_published() => drop(left_out.insert(at)),
             (None, None) if !renamed.contains(&at) => {
@@ -121,10 +159,12 @@ pub(super) fn plan(before: Vec<Entry>, after: &[Entry], live: &[Entry]) -> Chang
                 if let Some(sql) = replacement(entry, damaged).filter(|_| is_changed && is_as_left && !is_same) {
                     taken.insert(at);
                     replaced.insert(at, sql);
+                    removed.extend(DROPPED_FIRST.contains(&kind).then(|| damaged.clone()));
                 }
             }
         }
     }
+    take_needs(&before, live, &mut changes);
     let (had, renamed) = (by_key(&before), calc_renamed(after, &before));
     let is_removable = |entry: &Entry| REPLACEABLE.iter().chain(&ROUTINES_AND_VIEWS).any(|kind| *kind == entry.kind);
     for (at, entry) in after.iter().enumerate().rev().filter(|(_, entry)| !had.contains_key(&entry.key())) {

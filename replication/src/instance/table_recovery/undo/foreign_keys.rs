@@ -8,8 +8,9 @@ use crate::instance::table_recovery::session::{Result, Session, obstacle};
 use crate::remote::quote_literal;
 use serde::Deserialize;
 
-/// The keys from and to the table `target`, or to a table of which it is a partition. Old rows may break a key that is not validated.
-const KEYS: &str = "SELECT quote_ident(conname) AS name, conrelid = ANY (family) AS is_child, confrelid = ANY (family) AS is_parent,
+/// The keys from and to the table `target`, or to a table of which it is a partition.
+/// Old rows may break a key that is not validated, so a restored row need not keep it.
+const KEYS: &str = "SELECT quote_ident(conname) AS name, conrelid = ANY (family) AND convalidated AS is_child, confrelid = ANY (family) AS is_parent,
       conrelid::regclass AS child, confrelid::regclass AS parent, c.relkind = 'p' AS child_has_partitions, p.relkind = 'p' AS parent_has_partitions,
       ARRAY(SELECT json_build_object('child', quote_ident(ca.attname), 'parent', quote_ident(pa.attname), 'kind', format_type(pa.atttypid, -1),
           'operator', format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname), 'is_generated', ca.attgenerated <> '' OR pa.attgenerated <> '')
@@ -17,7 +18,7 @@ const KEYS: &str = "SELECT quote_ident(conname) AS name, conrelid = ANY (family)
           JOIN pg_attribute ca ON (ca.attrelid, ca.attnum) = (conrelid, own) JOIN pg_attribute pa ON (pa.attrelid, pa.attnum) = (confrelid, other)) AS pairs
     FROM (SELECT target || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(target)) AS family FROM asked) f,
       pg_constraint JOIN pg_class c ON c.oid = conrelid JOIN pg_class p ON p.oid = confrelid
-    WHERE contype = 'f' AND conparentid = 0 AND convalidated AND (conrelid = ANY (family) OR confrelid = ANY (family))";
+    WHERE contype = 'f' AND conparentid = 0 AND (conrelid = ANY (family) OR confrelid = ANY (family))";
 
 #[derive(Deserialize)]
 struct ForeignKey {

@@ -2,7 +2,7 @@
 //! between the two, so their difference is exactly that transaction's work, whatever other sessions did.
 
 use super::feed::Feed;
-use super::spool::{Image, Reading, Spool};
+use super::spool::{Image, Reading, Sequence, Spool};
 use super::tables::{self, Table};
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::Sql;
@@ -25,6 +25,12 @@ use std::time::Duration;
 const FIRST_USER_OID: u32 = 16384;
 const TUPLES_IN_QUERY: usize = 50_000;
 const CHUNK_BYTES: usize = 4 << 20;
+/// Of the tables of one transaction.
+const NAMES_MAX: usize = 5;
+/// The sequence `c` belongs to one of the tables `$1`, or to a table of which that is a partition.
+const OWNED: &str =
+    "c.oid IN (SELECT objid FROM pg_depend WHERE classid = 1259 AND refclassid = 1259 AND deptype IN ('a', 'i')
+    AND refobjid IN (SELECT coalesce(pg_partition_root(one), one) FROM unnest($1) one))";
 /// One record may take long, such as the copy of a database.
 const STALL_TIME_MAX: Duration = Duration::from_mins(30);
 
@@ -110,6 +116,13 @@ fn conditions(tuples: Option<&[(u32, u16)]>) -> Vec<String> {
     tuples.chunks(TUPLES_IN_QUERY).map(listed).collect()
 }
 
+/// Reads `(block,line)` from the front of a row.
+fn split_ctid(row: &[u8]) -> Option<(u32, u16, &[u8])> {
+    let end = row.iter().position(|byte| *byte == b')')?;
+    let (block, line) = std::str::from_utf8(row.get(1..end)?).ok()?.split_once(',')?;
+    Some((block.parse().ok()?, line.parse().ok()?, &row[end + 1..]))
+}
+
 impl Reader<'_> {
     async fn read_all(
         &mut self,
@@ -125,6 +138,21 @@ impl Reader<'_> {
         let files = BTreeSet::from_iter(steps.iter().flat_map(|step| step.tuples.keys().copied()));
         self.reading.tables =
             tables::describe(copy, &with_numbers(defined.iter().copied(), files.iter().copied())).await?;
+        let oids = oid_array(&Vec::from_iter(self.reading.tables.iter().map(|table| table.oid)));
+        for sequence in tables::describe(
+            copy,
+            &format!("relkind = 'S' AND relpersistence = 'p' AND {}", OWNED.replace("$1", &oids)),
+        )
+        .await?
+        {
+            self.read_sequence(sequence, false).await?;
+        }
+        for step in steps {
+            let is_changed =
+                |table: &&Table| step.defined.contains(&table.oid) || step.tuples.contains_key(&table.file);
+            let names = self.reading.tables.iter().filter(is_changed).take(NAMES_MAX).map(|table| table.name.clone());
+            self.reading.transactions.push((step.xid, names.collect()));
+        }
         // Only a change of the catalogs, whose files have the low numbers, changes a definition.
         let has_definitions =
             !defined.is_empty() || files.iter().any(|file| *file < FIRST_USER_OID && ![PAGES, METADATA].contains(file));
@@ -188,7 +216,7 @@ impl Reader<'_> {
             listed.insert(table.oid, tuples);
             let removed = tuples.map(|tuples| tuples.removed.as_slice());
             match (table.kind, table.oid) {
-                ('S', _) => self.read_sequence(table).await?,
+                ('S', _) => self.read_sequence(table, true).await?,
                 (_, METADATA) => {
                     for condition in conditions(removed) {
                         self.reading.removed_objects.add(self.copy, &condition).await?;
@@ -196,7 +224,10 @@ impl Reader<'_> {
                         self.earlier_objects.extend(oids);
                     }
                 }
-                _ => self.read_image(Image { table, step: number, is_old: true, chunks: Vec::new() }, removed).await?,
+                _ => {
+                    self.read_image(Image { table, step: number, is_old: true, chunks: Vec::new() }, step, removed)
+                        .await?
+                }
             }
         }
         self.replay_until(step.end).await?;
@@ -210,7 +241,7 @@ impl Reader<'_> {
                         .extend(oids.into_iter().filter(|oid| !self.earlier_objects.contains(oid)));
                 }
             } else if table.kind == 'r' && !table.is_unlogged {
-                self.read_image(Image { table, step: number, is_old: false, chunks: Vec::new() }, added).await?;
+                self.read_image(Image { table, step: number, is_old: false, chunks: Vec::new() }, step, added).await?;
             }
         }
         Ok(true)
@@ -221,28 +252,40 @@ impl Reader<'_> {
         Ok(self.copy.run("list the large objects", &query).await?.iter().filter_map(|oid| oid.parse().ok()).collect())
     }
 
-    async fn read_sequence(&mut self, sequence: Table) -> Result {
+    async fn read_sequence(&mut self, sequence: Table, is_replaced: bool) -> Result {
         let read = format!("SELECT json_build_array(last_value, is_called) FROM {}", sequence.name);
         let value =
             serde_json::from_slice::<(i64, bool)>(self.copy.run("read a sequence", &read).await?.concat().as_bytes());
-        self.reading.sequences.extend(value.ok().map(|(last, is_called)| (sequence.name, last, is_called)));
+        let name = sequence.name;
+        self.reading.sequences.extend(value.ok().map(|(last_value, is_called)| Sequence {
+            name,
+            last_value,
+            is_called,
+            is_replaced,
+        }));
         Ok(())
     }
 
     /// Reads these row versions if they are visible, or else the whole table.
-    async fn read_image(&mut self, mut image: Image, tuples: Option<&[(u32, u16)]>) -> Result {
+    async fn read_image(&mut self, mut image: Image, step: &AccidentStep, tuples: Option<&[(u32, u16)]>) -> Result {
         let (copy, Table { name, columns, .. }) = (self.copy, &image.table);
         let doing = format!("read the rows of {name}");
         let (unread, names) = (
             |error| copy.failed(&doing, error),
             Vec::from_iter(columns.iter().map(|one| one.name.as_str())).join(", "),
         );
-        let prefix = format!("{}\t{}{}", image.step, image.is_old, if columns.is_empty() { "" } else { "\t" });
+        let (prefix, file) = (format!("{}\t{}\t", image.step, image.is_old), image.table.file);
+        // A whole table has no `ctid`s. If it has updates, all its rows count as versions of one.
+        let has_updates = step.tuples.get(&file) == Some(&None)
+            || step.origins.range((file, 0, 0)..(file + 1, 0, 0)).next().is_some();
+        let shared = if has_updates && !step.replaced.contains(&image.table.oid) { "all" } else { "\\N" };
+        let tab = if columns.is_empty() { "" } else { "\t" };
         let mut rows = Vec::new();
         copy.run(&doing, "SET enable_seqscan = off").await?;
         for condition in conditions(tuples) {
             let source = match tuples {
-                Some(_) => format!("(SELECT {names} FROM ONLY {name} WHERE {condition})"),
+                Some(_) if columns.is_empty() => format!("(SELECT ctid FROM ONLY {name} WHERE {condition})"),
+                Some(_) => format!("(SELECT ctid, {names} FROM ONLY {name} WHERE {condition})"),
                 None if columns.is_empty() => name.clone(),
                 None => format!("{name} ({names})"),
             };
@@ -250,8 +293,14 @@ impl Reader<'_> {
             let mut source = pin!(copy.client().copy_out(read.as_str()).await.map_err(unread)?);
             // Postgres sends each row in a message of its own.
             while let Some(row) = source.try_next().await.map_err(unread)? {
-                rows.extend_from_slice(prefix.as_bytes());
-                rows.extend_from_slice(&row);
+                let (origin, values) = match tuples.and_then(|_| split_ctid(&row)) {
+                    Some((block, line, values)) => match step.origins.get(&(file, block, line)) {
+                        Some((file, block, line)) => (format!("{file} {block} {line}"), values),
+                        None => ("\\N".to_string(), values),
+                    },
+                    None => (format!("{shared}{tab}"), &row[..]),
+                };
+                [prefix.as_bytes(), origin.as_bytes(), values].iter().for_each(|part| rows.extend_from_slice(part));
                 if rows.len() >= CHUNK_BYTES {
                     image.chunks.push(self.spool.append(std::mem::take(&mut rows)).await?);
                 }

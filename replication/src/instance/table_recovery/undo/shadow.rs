@@ -3,10 +3,12 @@
 //! A shadow starts as the live rows with the touched keys. The accident's transactions are taken back in it, the last one first.
 //! A row goes back one step if it is as that transaction left it. Otherwise somebody has changed it since, and it is a conflict.
 
+use super::moved_rows;
 use super::spool::{Image, Reading, Spool};
 use super::tables::{self, Column, Table};
 use super::target::{Places, Target, array, on_table, pick, text_of};
 use crate::instance::disk::directory_copy::CloneProgress;
+use crate::instance::table_recovery::large_objects::PAGES;
 use crate::instance::table_recovery::session::{Result, Session, oid_array};
 use crate::instance::table_recovery::waits::Waits;
 use crate::remote::{quote_identifier, quote_literal};
@@ -39,7 +41,7 @@ fn present_name<'a>(table: &Table, column: &'a Column, live: Option<&'a Table>) 
     let same = live
         .filter(|live| live.oid == table.oid)
         .and_then(|live| live.columns.iter().find(|it| it.number == column.number));
-    &same.unwrap_or(column).name
+    &same.filter(|same| table.column(&same.name).is_none()).unwrap_or(column).name
 }
 
 fn stage_row<'a>(places: impl IntoIterator<Item = &'a usize>, alias: &str) -> String {
@@ -88,7 +90,7 @@ impl Shadows<'_, '_> {
             (self.cluster, format!("compare the rows of {}", target.name), target.shadow.clone());
         let columns = String::from_iter((0..target.columns.len()).map(|at| format!(", c{at} text")));
         let create = format!(
-            "CREATE TABLE {STAGE} (step int, is_old bool{columns});
+            "CREATE TABLE {STAGE} (step int, is_old bool, origin text{columns});
              CREATE TABLE {shadow} (id int8 PRIMARY KEY, key text[], live text[], want text[], old text[], conflict text)"
         );
         cluster.run(&doing, &create).await?;
@@ -99,6 +101,24 @@ impl Shadows<'_, '_> {
         }
         let index = if steps.len() > 1 { format!("CREATE INDEX ON {STAGE} (step);") } else { String::new() };
         cluster.run(&doing, &format!("{index} ANALYZE {STAGE}")).await?;
+        if earlier.oid == PAGES {
+            // A row that stays may name a large object that the accident has created.
+            cluster
+                .run(
+                    &doing,
+                    &format!("DELETE FROM {STAGE} WHERE c0::oid = ANY ({})", oid_array(&self.reading.added_objects)),
+                )
+                .await?;
+        }
+        if !target.key.is_empty() && images.iter().any(|image| image.table.key != earlier.key) {
+            let key = stage_row(&target.key, "");
+            let doubles = format!(
+                "SELECT 1 FROM {STAGE} GROUP BY step, is_old, {key} HAVING count(*) > 1 OR array_position({key}, NULL) > 0 LIMIT 1"
+            );
+            if !cluster.run(&doing, &doubles).await?.is_empty() {
+                target.key.clear();
+            }
+        }
         if target.key.is_empty() {
             self.keep_lost_rows(&mut target, &doing).await?;
         } else {
@@ -112,7 +132,7 @@ impl Shadows<'_, '_> {
     async fn stage(&self, doing: &str, image: &Image, columns: &str) -> Result {
         let unwritten = |error| self.cluster.failed(doing, error);
         let write = format!(
-            "COPY {STAGE} (step, is_old{columns}) FROM STDIN (ENCODING {})",
+            "COPY {STAGE} (step, is_old, origin{columns}) FROM STDIN (ENCODING {})",
             quote_literal(&self.reading.encoding)
         );
         let mut sink =
@@ -154,7 +174,8 @@ impl Shadows<'_, '_> {
                 let row = target.row(|at| table.column(&target.columns[at].name).map_or("NULL".into(), text_of));
                 // Without its key, a table may have a row twice by now.
                 let read = format!(
-                    "INSERT INTO {shadow} SELECT DISTINCT ON (id) id, key, v, v FROM (SELECT s.id, s.key, CASE WHEN t.ctid IS NOT NULL THEN {row} END AS v
+                    "INSERT INTO {shadow} SELECT DISTINCT ON (id) id, key, v, v, NULL::text[],
+                       CASE WHEN count(*) OVER (PARTITION BY id) > 1 THEN 'several rows have its key' END FROM (SELECT s.id, s.key, CASE WHEN t.ctid IS NOT NULL THEN {row} END AS v
                      FROM ({keys}) s LEFT JOIN ONLY {} t ON {}) found",
                     target.name,
                     target.matches(table)
@@ -166,7 +187,8 @@ impl Shadows<'_, '_> {
         let (mut known, used) = (target.present.clone(), &target.present | &target.filled);
         for (number, step) in steps.iter().rev() {
             let step = Step { old: &step.old & &used, new: step.new.as_ref().map(|new| new & &used) };
-            cluster.run(doing, &take_back_step(target, *number, &step, &known)).await?;
+            let moved = moved_rows::note(target, STAGE, *number, |alias| stage_row(&target.key, alias));
+            cluster.run(doing, &format!("{moved} {}", take_back_step(target, *number, &step, &known))).await?;
             known.extend(step.old);
         }
         Ok(())
@@ -258,7 +280,7 @@ fn describe(
     };
     let dropped = steps.values().filter_map(|step| Some(&step.old - step.new.as_ref()?)).flatten();
     let filled = dropped.filter(|at| first.contains(at) && !present.contains(at)).collect();
-    // The accident may have dropped the key first.
+    // The accident may have dropped the key first. A key that was added since says nothing about the old rows.
     let key_of = |table: &Table| -> Option<Places> {
         let place = |name: &String| {
             columns
@@ -268,7 +290,7 @@ fn describe(
         let key: Places = table.key.iter().map(place).collect::<Option<_>>()?;
         (!key.is_empty() && key.is_subset(&present) && key.is_subset(in_all.as_ref()?)).then_some(key)
     };
-    let key = key_of(earlier).or_else(|| key_of(live?)).unwrap_or_default();
+    let key = key_of(earlier).unwrap_or_default();
     let (name, shadow) = (live.unwrap_or(earlier).name.clone(), format!("pg_temp.shadow_{number}"));
     (Target { name, shadow, columns, first, present, filled, key, live: live.cloned(), copy: None, rows: 0 }, steps)
 }

@@ -35,13 +35,23 @@ pub(super) struct Reading {
     pub materialized_views: Vec<Relation>,
     /// In the order of the transactions.
     pub images: Vec<Image>,
-    /// The name of each sequence that was dropped or reset, and the arguments for `setval`.
-    pub sequences: Vec<(String, i64, bool)>,
+    pub sequences: Vec<Sequence>,
+    /// The id of each transaction, and the relations that it has changed.
+    pub transactions: Vec<(u32, Vec<String>)>,
     /// The unlogged tables that have lost their rows.
     pub unlogged: BTreeSet<String>,
     pub removed_objects: LargeObjects,
     /// The large objects that the accident has created.
     pub added_objects: Vec<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Sequence {
+    pub name: String,
+    pub last_value: i64,
+    pub is_called: bool,
+    /// It has lost its file. Otherwise it only belongs to a changed table, and `setval` may have reset it.
+    pub is_replaced: bool,
 }
 
 /// Rows of a table just before one commit, or just after it. The two images of a step agree on all rows that it has not changed.
@@ -50,7 +60,7 @@ pub(super) struct Image {
     pub table: Table,
     pub step: usize,
     pub is_old: bool,
-    /// The text of `COPY`, with `step` and `is_old` as the first two columns.
+    /// The text of `COPY`, after three columns: `step`, `is_old`, and a text that the two versions of an updated row share.
     pub chunks: Vec<Chunk>,
 }
 

@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 const TABLES: &str = "SELECT c.oid::int8, c.oid::regclass AS name, nspname AS schema, relname AS own_name, relkind AS kind,
       relpersistence = 'u' AS is_unlogged, relfilenode::int8 AS file,
       ARRAY(SELECT json_build_object('number', attnum, 'name', quote_ident(attname), 'kind', format_type(atttypid, -1),
-          'exact_kind', format_type(atttypid, atttypmod))
-        FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum) AS columns,
+          'exact_kind', format_type(atttypid, atttypmod), 'is_always', attidentity = 'a',
+          'equals', coalesce((SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) FROM pg_amop JOIN pg_operator o ON o.oid = amopopr
+            WHERE (amopmethod, amopstrategy, oprname) = (403, 3, '=') AND amoplefttype = amoprighttype AND amoplefttype IN (t.oid, typbasetype) LIMIT 1), '='))
+        FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum) AS columns,
       ARRAY(SELECT quote_ident(attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY ((
         SELECT keys FROM pg_index, LATERAL (SELECT (indkey::int2[])[0:indnkeyatts - 1] AS keys) k
         WHERE indrelid = c.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
@@ -52,6 +54,10 @@ pub(super) struct Column {
     /// Its type without a length, so that a cast cuts nothing off.
     pub kind: String,
     pub exact_kind: String,
+    /// It is `GENERATED ALWAYS AS IDENTITY`.
+    pub is_always: bool,
+    /// The operator that a B-tree on it uses. An extension's may be outside of the search path.
+    pub equals: String,
 }
 
 impl Table {

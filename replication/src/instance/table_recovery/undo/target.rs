@@ -11,8 +11,10 @@ use std::collections::BTreeSet;
 ///
 /// `on_table` runs a statement as a table's owner, without triggers. It lends the owner what it has revoked from itself, and lifts a forced
 /// row security, which would hide rows. `try_rows` runs a statement for a range of ids, and halves the range to find the rows that fail.
+/// It tries those again in both orders, because one may need a unique value that another gives up.
 pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE tried (id int8, why text);
     CREATE TEMP TABLE links (id int8, v text[]);
+    CREATE TEMP TABLE moved (step int, origin text, is_old bool, shadow text, id int8, is_absent bool, is_conflict bool);
     GRANT SELECT, INSERT, DELETE ON pg_temp.tried, pg_temp.links TO PUBLIC;
     CREATE FUNCTION pg_temp.on_table(target regclass, shared text[], todo text) RETURNS void LANGUAGE plpgsql AS $$
     DECLARE t record; one text; BEGIN
@@ -27,15 +29,27 @@ pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE tried (id int8, why text);
       IF t.lent IS NOT NULL THEN EXECUTE format('REVOKE %s ON %s FROM %I', t.lent, target, t.owner); END IF;
     END $$;
     CREATE FUNCTION pg_temp.try_rows(statement text, last int8) RETURNS void LANGUAGE plpgsql AS $$
-    DECLARE ranges int8[] := ARRAY[1, last]; low int8; high int8; BEGIN
+    DECLARE ranges int8[] := ARRAY[1, last]; low int8; high int8; failed int8[] := ARRAY[]::int8[]; again int8[]; BEGIN
       WHILE cardinality(ranges) > 0 LOOP
         low := ranges[1]; high := ranges[2]; ranges := ranges[3:];
         BEGIN
           EXECUTE statement USING low, high;
         EXCEPTION WHEN integrity_constraint_violation OR data_exception THEN
-          IF low >= high THEN INSERT INTO pg_temp.tried VALUES (low, SQLERRM);
+          IF low >= high THEN failed := failed || low;
           ELSE ranges := ARRAY[low, (low + high) / 2, (low + high) / 2 + 1, high] || ranges; END IF;
         END;
+      END LOOP;
+      FOR pass IN 1..3 LOOP
+        again := ARRAY[]::int8[];
+        FOR place IN REVERSE cardinality(failed)..1 LOOP
+          BEGIN
+            EXECUTE statement USING failed[place], failed[place];
+          EXCEPTION WHEN integrity_constraint_violation OR data_exception THEN
+            again := again || failed[place];
+            IF pass = 3 THEN INSERT INTO pg_temp.tried VALUES (failed[place], SQLERRM); END IF;
+          END;
+        END LOOP;
+        failed := again;
       END LOOP;
     END $$;
     GRANT EXECUTE ON FUNCTION pg_temp.try_rows(text, int8) TO PUBLIC";
@@ -100,7 +114,13 @@ impl Target {
     pub fn matches(&self, table: &Table) -> String {
         let each = self.key.iter().enumerate().filter_map(|(number, at)| {
             let (column, value) = (table.column(&self.columns[*at].name)?, format!("s.key[{}]", number + 1));
-            Some(format!("t.{} = {value}::{} AND {} = {value}", column.name, column.kind, text_of(column)))
+            Some(format!(
+                "t.{} {} {value}::{} AND {} = {value}",
+                column.name,
+                column.equals,
+                column.kind,
+                text_of(column)
+            ))
         });
         Vec::from_iter(each).join(" AND ")
     }

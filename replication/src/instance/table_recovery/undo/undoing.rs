@@ -2,14 +2,14 @@
 
 use super::changes::{self, Changes};
 use super::shadow::Shadows;
-use super::spool::{Reading, Spool};
+use super::spool::{Reading, Sequence, Spool};
 use super::target::{self, Target};
-use super::{apply, foreign_keys, samples};
+use super::{apply, foreign_keys, moved_rows, samples};
 use crate::instance::InstanceConfig;
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::table_recovery::definitions::{Builder, Phase};
 use crate::instance::table_recovery::dump::whole;
-use crate::instance::table_recovery::session::{Result, Session, obstacle, oid_array};
+use crate::instance::table_recovery::session::{Result, Session, obstacle};
 use crate::instance::table_recovery::waits::Waits;
 use crate::instance::table_recovery::{as_owner, entries, parts, plan};
 use crate::remote::quote_literal;
@@ -22,6 +22,8 @@ use std::collections::BTreeSet;
 const COPIES: u64 = 5;
 /// Each round finds the rows that refer to those of the round before. A longer chain is a table that refers to itself.
 const ROUNDS_MAX: u32 = 32;
+/// Of a run.
+const TRANSACTIONS_SHOWN: usize = 30;
 
 pub(in crate::instance::table_recovery) struct Undoing<'a> {
     waits: Waits<'a>,
@@ -63,7 +65,7 @@ impl<'a> Undoing<'a> {
             live = entries::read_live(config, cluster, address).await?;
             parts::add(cluster, &mut live, |table| reading.defined.contains(&table.key())).await?;
         }
-        let mut changes = changes::plan(std::mem::take(&mut reading.before), &reading.after, &live);
+        let mut changes = changes::plan(std::mem::take(&mut reading.before), &reading.after, &live, &reading.defined);
         let taken = || changes.plan.taken.iter().map(|at| &changes.plan.entries[*at]);
         let created = BTreeSet::from_iter(taken().filter(|entry| entry.is_relation()).map(|entry| entry.names().1));
         changes.plan.relations.extend(reading.materialized_views.drain(..).filter(|view| created.contains(&view.name)));
@@ -79,17 +81,26 @@ impl<'a> Undoing<'a> {
             .await?;
         let mut work = Work { cluster, reading, changes, targets, report };
         work.list_unfilled_columns();
+        work.add_notes();
+        work.keep_moved_rows().await?;
         Ok(Self { waits, work })
     }
 
     /// The report of a dry run. It does not know the rows and the objects that Postgres would refuse.
     pub async fn describe(&self) -> Result<RecoveryReport> {
         let (mut report, plan) = (self.work.report.clone(), &self.work.changes.plan);
-        let tables = plan.taken.iter().map(|at| whole(&plan.entries, *at)).filter(|table| !plan.taken.contains(table));
-        let tables =
-            BTreeSet::from_iter(tables).into_iter().map(|at| &plan.entries[at]).filter(|entry| entry.kind == "TABLE");
-        let why = "its definition changes, so its writers wait until the undo commits";
-        report.notes.extend(tables.map(|table| listed("lock on table", format!("{} ({why})", table.names().1))));
+        let Work { reading, changes, .. } = &self.work;
+        // A foreign key locks both of its tables.
+        let keys = plan.taken.iter().map(|at| &plan.entries[*at]).filter(|entry| entry.kind == "FK CONSTRAINT");
+        let changed = plan.taken.iter().chain(keys.flat_map(|key| &key.needs)).map(|at| whole(&plan.entries, *at));
+        let changed = changed.filter(|table| !plan.taken.contains(table)).map(|table| &plan.entries[table]);
+        let dropped =
+            changes.removed.iter().filter_map(|entry| Some(&reading.after[whole(&reading.after, entry.home?)]));
+        let tables = BTreeSet::from_iter(
+            changed.chain(dropped).filter(|entry| entry.kind == "TABLE").map(|table| table.names().1),
+        );
+        let why = "a definition changes, so other sessions may wait until the undo commits";
+        report.notes.extend(tables.iter().map(|table| listed("lock on table", format!("{table} ({why})"))));
         self.work.add_rows(&mut report).await?;
         Ok(report)
     }
@@ -114,11 +125,46 @@ impl Work<'_> {
         let filled = self.targets.iter().flat_map(|target| target.filled.iter().map(|at| &target.columns[*at].name));
         let filled = BTreeSet::from_iter(filled.map(|name| format!(".{name}")));
         for entry in self.changes.plan.taken.iter().map(|at| &self.changes.plan.entries[*at]) {
-            let has_values = !entry.exists && entry.part.as_ref().is_some_and(|part| part.retype.is_some());
+            let has_values = !entry.exists && entry.part.as_ref().is_some_and(|part| part.stored.is_some());
             if has_values && !filled.iter().any(|name| entry.tag.ends_with(name)) {
                 self.report.left_out.push(listed("values of column", entry.tag.clone()));
             }
         }
+    }
+
+    fn add_notes(&mut self) {
+        let Self { reading, changes: Changes { plan, .. }, report, .. } = self;
+        if !reading.added_objects.is_empty() {
+            let name = format!("{} of them (the accident has made them, and they stay)", reading.added_objects.len());
+            report.left_out.push(listed("large objects", name));
+        }
+        for at in plan.taken.iter().filter(|at| !plan.taken.contains(&whole(&plan.entries, **at))) {
+            let (kind, name) = plan.entries[*at].names();
+            if ["DEFAULT", "TRIGGER", "RULE"].contains(&plan.entries[*at].kind.as_str()) {
+                report
+                    .notes
+                    .push(listed(&kind, format!("{name} (rows that were written since the accident have missed it)")));
+            }
+        }
+        // Only time has put these together, so the user must be able to see a stranger among them.
+        let (shown, others) = reading.transactions.split_at(reading.transactions.len().min(TRANSACTIONS_SHOWN));
+        for (xid, tables) in shown.iter().filter(|_| shown.len() > 1) {
+            let tables = if tables.is_empty() { String::new() } else { format!(" ({})", tables.join(", ")) };
+            report.notes.push(listed("transaction", format!("{xid} is part of the run{tables}")));
+        }
+        report.notes.extend(
+            (!others.is_empty()).then(|| listed("transactions", format!("{} more are part of the run", others.len()))),
+        );
+    }
+
+    async fn keep_moved_rows(&self) -> Result {
+        for _ in 0..ROUNDS_MAX {
+            match moved_rows::check(self.cluster, &self.targets).await? {
+                conflicts if conflicts.is_empty() => return Ok(()),
+                conflicts => self.cluster.run("match the rows whose key has changed", &conflicts).await?,
+            };
+        }
+        Err(obstacle("the accident has shifted keys onto each other, and later work has touched them; recover the tables with --as".into()))
     }
 
     async fn add_rows(&self, report: &mut RecoveryReport) -> Result {
@@ -157,22 +203,16 @@ impl Work<'_> {
                 builder.report.removed.retain(|one| (one.kind.clone(), one.name.clone()) != entry.names());
             }
         }
-        for (name, last, is_called) in &self.reading.sequences {
-            // A sequence never goes back.
+        for Sequence { name, last_value, is_called, is_replaced } in &self.reading.sequences {
+            // A sequence never goes back. The WAL has a value that is up to 32 and a cache ahead, which is no sign of a reset.
+            let ahead = if *is_replaced { "0" } else { "seqcache + 32" };
             let advance = format!(
-                "SELECT setval(seqrelid, {last}, {is_called}) FROM pg_sequence WHERE seqrelid = to_regclass({})
-                   AND coalesce(sign(seqincrement) * ({last}::numeric - pg_sequence_last_value(seqrelid)) > 0, true)",
+                "SELECT setval(seqrelid, {last_value}, {is_called}) FROM pg_sequence WHERE seqrelid = to_regclass({})
+                   AND coalesce(({last_value}::numeric - pg_sequence_last_value(seqrelid)) / seqincrement > {ahead}, {is_called} OR {is_replaced})",
                 quote_literal(name)
             );
             builder.run_or_leave_out("value of sequence", name, &advance).await?;
         }
-        // Their rows are gone by now, unless somebody has written to them since.
-        let unlink = format!(
-            "SELECT count(lo_unlink(m.oid)) FROM pg_largeobject_metadata m WHERE oid = ANY ({})
-               AND NOT EXISTS (SELECT FROM pg_largeobject WHERE loid = m.oid)",
-            oid_array(&self.reading.added_objects)
-        );
-        cluster.run("remove the accident's large objects", &unlink).await?;
         self.add_rows(&mut report).await?;
         Ok(report)
     }
@@ -184,7 +224,8 @@ impl Work<'_> {
         for _ in 0..ROUNDS_MAX {
             cluster.run(doing, "SAVEPOINT rows").await?;
             apply::apply_all(cluster, &tables).await?;
-            let conflicts = foreign_keys::check(cluster, &tables).await?;
+            let conflicts =
+                foreign_keys::check(cluster, &tables).await? + &moved_rows::check(cluster, &self.targets).await?;
             if conflicts.is_empty() {
                 return cluster.run(doing, "RELEASE rows").await.map(drop);
             }

@@ -112,7 +112,9 @@ async fn a_wait_for_a_lock_names_its_blocker_and_does_not_hold_up_the_writers() 
     column(&writer, "set lock_timeout = '2500ms'").await?;
     let progress = async || {
         column(&writer, "update public.plan set n = n + 1 where id = 2").await?;
-        anyhow::Ok(bed.client()?.table_recovery("app").await?.operation.and_then(|it| it.progress).unwrap_or_default())
+        anyhow::Ok(String::from_iter(
+            bed.client()?.cluster("app-recovery").await?.findings.into_iter().map(|it| it.message),
+        ))
     };
     let is_named = async || match progress().await {
         Ok(text) if !text.contains(&format!("session {pid} ")) => Err(text),

@@ -13,12 +13,12 @@ use tokio_postgres::Client;
 const EMPTY: &str = "reset role; set client_min_messages = error; select lo_unlink(oid) from pg_largeobject_metadata;
     drop schema if exists util, public cascade; create schema public authorization pg_database_owner;
     grant usage on schema public to public; comment on schema public is 'standard public schema'";
-/// `{n}` is a number that no other write has.
+/// `{n}` is a number that no other write has. Each write needs the one before it.
 const WRITES: [&str; 4] = [
+    "insert into counter values ({n}, 1)",
     "insert into org (id, name) values ({n}, 'new {n}')",
     "insert into member (id, org, mail) overriding system value values ({n}, {n}, 'new{n}@x')",
     "insert into payment (id, day, member) values ({n}, {n} % 30, {n})",
-    "insert into counter values ({n}, 1)",
 ];
 const CLASHES: [&str; 3] = [
     "update member set code = 'late' where id = 5",
@@ -52,17 +52,20 @@ impl Scene {
     }
 
     /// The twin gets only the writes that the application saw succeed.
-    async fn write(&self, statement: &str) -> anyhow::Result<()> {
-        if self.writer.execute(statement, &[]).await.is_ok_and(|rows| rows > 0) {
+    async fn write(&self, statement: &str) -> anyhow::Result<bool> {
+        let is_done = self.writer.execute(statement, &[]).await.is_ok_and(|rows| rows > 0);
+        if is_done {
             self.twin.execute(statement, &[]).await.context(statement.to_string())?;
         }
-        Ok(())
+        Ok(is_done)
     }
 
     async fn write_round(&self) -> anyhow::Result<()> {
         let number = self.number.fetch_add(1, Ordering::Relaxed).to_string();
         for statement in WRITES {
-            self.write(&statement.replace("{n}", &number)).await?;
+            if !self.write(&statement.replace("{n}", &number)).await? {
+                break;
+            }
         }
         Ok(())
     }
@@ -101,7 +104,6 @@ impl Scene {
             self.write_round().await?;
         }
         if !by_name.is_empty() {
-            // The drawing of the schema began a run, in which the table was made.
             return Ok(by_name.to_string());
         }
         let first = self.bed.find_losses(&format!("--database app --since {since} --limit 1000")).await?.losses.pop();
@@ -111,7 +113,8 @@ impl Scene {
     /// Returns whether the database equals its twin.
     async fn round(&self, drawn: &Drawn) -> anyhow::Result<bool> {
         for session in [&self.live, &self.twin] {
-            column(session, &format!("{EMPTY}; {}; reset role", drawn.schema)).await?;
+            column(session, &format!("{EMPTY}; {}; analyze org, member, payment, refund; reset role", drawn.schema))
+                .await?;
         }
         let options = self.run_accident(drawn).await?;
         for statement in CLASHES.iter().filter(|_| drawn.clashes) {
@@ -120,11 +123,9 @@ impl Scene {
         let view = self.among_writers(self.bed.recover(&options)).await?;
         let found = twin::differences(&self.live, &self.twin, &self.scratch).await?;
         let unnamed = Vec::from_iter(found.iter().filter(|(name, _)| !is_named(&view, name)));
-        // A later write that the accident has changed cannot be told from the report, but a conflict must warn of it.
+        // A write to a damaged row may have had other cascades than in the twin. The report cannot know those, but it must warn.
         let has_conflicts = view.rows.iter().any(|rows| rows.conflicts > 0);
-        let is_follower = |name: &String| {
-            drawn.clashes && (has_conflicts || name.starts_with("public.")) && !name.contains("; Type: ")
-        };
+        let is_follower = |name: &String| drawn.clashes && view.differs && !name.contains("; Type: ");
         ensure!(unnamed.iter().all(|(name, _)| is_follower(name)), "the report has not named {unnamed:#?}: {view:#?}");
         ensure!(
             !view.differs || !found.is_empty() || has_conflicts,
@@ -141,7 +142,10 @@ impl Scene {
 /// `name` is a table, or the heading of an object in a dump.
 fn is_named(view: &TableRecoveryView, name: &str) -> bool {
     let own = name.split("; Type: ").next().and_then(|name| name.rsplit([' ', '.']).next()).unwrap_or(name);
-    let is_listed = view.left_out.iter().any(|one| one.name.contains(own));
+    let is_detached = view.left_out.iter().any(|one| one.kind == "table attach");
+    let is_listed = view.left_out.iter().any(|one| one.name.contains(own))
+        || view.notes.iter().any(|one| one.name.contains(name) && one.name.contains("have missed it"))
+        || (is_detached && (name.contains("ATTACH;") || name.starts_with("public.payment_")));
     is_listed || view.rows.iter().any(|rows| rows.table == name && rows.conflicts > 0)
 }
 

@@ -3,6 +3,7 @@
 mod by_name;
 mod drawn;
 mod in_place;
+mod later_work;
 mod schemas;
 mod twin;
 
