@@ -3,6 +3,7 @@
 
   backups   full and incremental backups, and restores
   undo      a dropped table of 10 MB and a restore from a snapshot, at GIGABYTES and at a tenth; a search of GIGABYTES of WAL
+  accident  10,000 deleted rows back in place, at GIGABYTES and at a tenth, and the longest wait of a writer to their table
   shipping  the daemon's CPU time for sending WAL
 
 pgstead and the others each have a Postgres with the same tables. Repositories are folders on the same disk.
@@ -23,7 +24,7 @@ import tempfile
 import time
 from pathlib import Path
 
-PARTS = ["backups", "undo", "shipping"]
+PARTS = ["backups", "undo", "accident", "shipping"]
 ORDERS = 78_000  # 10 MB with the index
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -292,6 +293,37 @@ def undo():
     print(*ratios, sep="\n")
 
 
+def accident_at(size: float) -> None:
+    """The rest of the database is loaded before it has a repository, so that only one backup of it is sent."""
+    own = start_node(binary)
+    sql(own, f"CREATE TABLE ballast WITH (autovacuum_enabled = off) AS SELECT id, repeat(md5(id::text), 61) AS filler "
+             f"FROM (SELECT generate_series(1, {round(size * 1e9 / 2048)}) AS id) ids")
+    sql(own, "CREATE TABLE orders (id serial PRIMARY KEY, total int, note text); CREATE TABLE done (); "
+             f"INSERT INTO orders (total, note) SELECT n, md5(n::text) || md5((-n)::text) FROM generate_series(1, {ORDERS}) n")
+    sql(own, "CHECKPOINT")
+    run("pgstead cluster update app --repository near && pgstead backup create app")
+    (folder / "writer.sql").write_text(
+        "DO $$ DECLARE began timestamptz; longest interval = '0'; BEGIN WHILE NOT EXISTS (TABLE done) LOOP began = clock_timestamp(); "
+        "UPDATE orders SET total = total + 1 WHERE id = 1; COMMIT; longest = greatest(longest, clock_timestamp() - began); "
+        "PERFORM pg_sleep(0.01); END LOOP; RAISE INFO 'longest %', extract(epoch FROM longest); END $$")
+    for _ in range(rounds):
+        xid = sql(own, "DELETE FROM done; DELETE FROM orders WHERE id % 7 = 0 AND id <= 70000; SELECT pg_current_xact_id()")
+        await_shipped(own)
+        run(f'rm -f writer.out; psql -Xq -f writer.sql "{own}" >writer.out 2>&1 &')
+        measure(f"rows back, {size:g} GB", "pgstead", f"pgstead cluster recover app --undo {xid}")
+        sql(own, "INSERT INTO done DEFAULT VALUES")
+        until(lambda: run("grep longest writer.out") and len(json.loads(run("pgstead cluster list --output json"))) == 1)
+        note(f"a writer's longest wait, {size:g} GB", "pgstead", float(run("cat writer.out").split()[-1]))
+        if sql(own, "SELECT count(*) FROM orders") != str(ORDERS):
+            raise RuntimeError("the table has lost rows")
+
+
+def accident() -> None:
+    for size in gigabytes / 10, gigabytes:
+        in_empty_folder(accident_at, size)
+    print_figures()
+
+
 def shipping_cost(program):
     """CPU seconds of the daemon for a gigabyte of WAL. Short transactions of narrow rows have the most records for the index."""
     own = start_node(program)
@@ -333,5 +365,7 @@ if "backups" in options.only:
     in_empty_folder(backups)
 if "undo" in options.only:
     in_empty_folder(undo)
+if "accident" in options.only:
+    accident()
 if "shipping" in options.only:
     shipping()
