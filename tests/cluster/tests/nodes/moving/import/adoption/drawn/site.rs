@@ -106,6 +106,10 @@ impl Site {
                 parameters[name] = pick(random, values).into();
             }
         }
+        // Such a rule admits nobody whose password is stored as MD5, so that site could not have worked.
+        if usual.iter().any(|rule| rule.ends_with("scram-sha-256")) && parameters["password_encryption"] == "md5" {
+            parameters["password_encryption"] = "scram-sha-256".into();
+        }
         overrides.extend([("work_mem", "9MB"), ("lock_timeout", "1min")].into_iter().filter(|_| random.below(3) == 0));
         let (has_consumer, mode) = (random.below(2) == 0, pick(random, &["off", "on", "quorum"]));
         parameters["wal_level"] = if has_consumer || random.below(2) == 0 { "logical" } else { "replica" }.into();
