@@ -231,6 +231,10 @@ impl Search<'_> {
             true => {
                 "the repository has no complete backup of this cluster; `pgstead backup create` takes one".to_string()
             }
+            false if matches!(self.target, Target::BeforeLoss(_) | Target::BeforeTransaction(_)) => format!(
+                "{why}; `pgstead backup find` lists the losses with their ids and XIDs, and the backups reach {}",
+                nearest.join(", and ")
+            ),
             false => format!("{why}; choose a time {}", nearest.join(", or ")),
         })
     }

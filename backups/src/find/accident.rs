@@ -16,7 +16,7 @@ use crate::wal::piece::Run;
 use crate::work::Progress;
 use pgstead_types::backups::{Accident, AccidentStep, LossId, LossKind, Moment, Undone};
 use pgstead_types::{BackupId, Lsn};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub struct FoundAccident {
     pub accident: Accident,
@@ -46,6 +46,8 @@ struct Follower {
     last_at: Option<Moment>,
     /// The other commits from the first one on. `None` if they are not wanted.
     others: Option<Vec<Transaction>>,
+    /// The tables in which the other commits have deleted or updated rows.
+    written_beside: BTreeSet<String>,
     files: Files,
 }
 
@@ -68,6 +70,13 @@ impl Follower {
             return;
         } else if run.is_none() || run != self.run {
             self.others.iter_mut().for_each(|others| others.push((commit.xids.clone(), step.clone())));
+            let counts = commit.counts.iter().filter(|count| Some(count.relation.database) == self.files.database);
+            for key in counts
+                .filter(|count| count.deleted > 0 || count.updated > 0)
+                .filter_map(|count| names.owner_of(count.relation))
+            {
+                self.written_beside.extend(names.get(key).filter(|row| row.is_table(key)).map(|row| row.name.clone()));
+            }
             return;
         }
         let is_relation = |key: &Key| key.catalog != PG_NAMESPACE;
@@ -153,13 +162,14 @@ pub fn find_accident(
 }
 
 /// The accident's transactions in the order of their commits. A `COPY` into a table that they have created or emptied is one of them.
+/// Also returns the names of the tables in which other transactions have deleted or updated rows between them.
 pub fn read_steps(
     archive: &Archive,
     backup: BackupId,
     accident: Accident,
     end: Lsn,
     progress: &Progress,
-) -> Result<Vec<AccidentStep>> {
+) -> Result<(Vec<AccidentStep>, Vec<String>)> {
     let (catalog, first) = (&Catalog::read(archive)?, accident.first.0.lsn);
     let backup = catalog.backup(backup)?;
     let run = run_of(catalog, backup)?;
@@ -182,5 +192,5 @@ pub fn read_steps(
     let loads = others.into_iter().filter(|(_, step)| !step.tuples.is_empty());
     let mut steps = Vec::from_iter(follower.steps.into_iter().chain(loads).map(|(_, step)| step));
     steps.sort_by_key(|step| step.begin);
-    Ok(steps)
+    Ok((steps, Vec::from_iter(follower.written_beside)))
 }

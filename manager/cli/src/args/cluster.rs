@@ -74,9 +74,10 @@ pub enum ClusterCommands {
     #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
         pgstead cluster restore app app-copy --latest --members 3 --dry-run")]
     Restore(RestoreArgs),
-    /// Bring dropped or damaged tables, a schema or a database back from the backups into the running cluster. They
-    /// appear whole or not at all, and nothing is overwritten. Without options, show the last recovery
-    #[command(after_help = "Examples:\n  pgstead cluster recover app --table orders --before-drop\n  \
+    /// Undo an accident in the running cluster, or bring tables, a schema or a database back from the backups by name.
+    /// --undo changes the damaged rows in place. A recovery by name overwrites nothing. Without options, show the last recovery
+    #[command(after_help = "Examples:\n  pgstead cluster recover app --undo 2-4913A10 --dry-run\n  \
+        pgstead cluster recover app --table orders --before-drop\n  \
         pgstead cluster recover app --table orders --at 14:03 --as orders_old")]
     Recover(super::RecoverArgs),
     /// Roll a cluster back to a snapshot, or to any point in time in its backups. A new cluster with the same number of

@@ -21,6 +21,9 @@ pub fn table_recovery(view: &TableRecoveryView, width: u16) -> String {
         _ if view.dry_run && view.differs => "it would come back, except for what is listed below".to_string(),
         _ if view.dry_run => "it would come back".to_string(),
         _ if view.differs => "it is back only in part; what still differs is listed below".to_string(),
+        Some(_) if view.undo && view.rows.is_empty() && view.returns.is_empty() && view.removed.is_empty() => {
+            "no row needed a change, and no object was missing".to_string()
+        }
         Some(_) => "it is back".to_string(),
         None => "ended".to_string(),
     };
@@ -29,6 +32,7 @@ pub fn table_recovery(view: &TableRecoveryView, width: u16) -> String {
         false => ("data", format!("{} as it was at {}", view.wanted, view.moment)),
     };
     let mut facts = vec![data, ("result", state)];
+    facts.extend(view.transaction.map(|xid| ("transaction", xid.to_string())));
     let mut by_kind = BTreeMap::<&str, Vec<&str>>::new();
     for object in &view.returns {
         by_kind.entry(&object.kind).or_default().push(&object.name);
@@ -73,8 +77,9 @@ pub fn table_recovery(view: &TableRecoveryView, width: u16) -> String {
             "\n\n{unshown} more conflicts are not shown. For all old rows, recover their table with --before and --as."
         );
     }
-    text + &with_sql("These still differ. Read their SQL before you run it:", &view.left_out)
-        + &with_sql("Notes:", &view.notes)
+    let has_sql = view.left_out.iter().any(|object| object.sql.is_some());
+    let title = if has_sql { "These still differ. Read their SQL before you run it:" } else { "These still differ:" };
+    text + &with_sql(title, &view.left_out) + &with_sql("Notes:", &view.notes)
 }
 
 fn with_sql(title: &str, objects: &[RecoveredObjectView]) -> String {

@@ -12,6 +12,7 @@ pub struct Steps {
     accident: Accident,
     database: String,
     steps: Vec<AccidentStep>,
+    written_beside: Vec<String>,
 }
 
 impl Steps {
@@ -23,7 +24,8 @@ impl Steps {
         let steps = stoppable(&progress, move |progress| {
             read_steps(&Repository::open(&repository)?.archive(cluster), backup, accident, stop.lsn, progress)
         });
-        Ok(Some(Self { accident, database: recovers.wanted.database.clone(), steps: steps.await? }))
+        let (steps, written_beside) = steps.await?;
+        Ok(Some(Self { accident, database: recovers.wanted.database.clone(), steps, written_beside }))
     }
 
     /// The files that the accident has created are whole in the WAL.
@@ -48,6 +50,6 @@ impl Steps {
         say(format!("replaying {} of WAL", from.wal));
         let progress = |percent: u8| say(format!("reading what the accident has changed: {percent} %"));
         let (named, steps) = ((self.database.as_str(), self.accident.xid), (self.steps.as_slice(), from.stop.timeline));
-        Ok(instance.on_host()?.read_accident(named, steps, &absent, &progress).await?)
+        Ok(instance.on_host()?.read_accident(named, steps, self.written_beside.clone(), &absent, &progress).await?)
     }
 }

@@ -23,6 +23,7 @@ struct Expected {
     homes: Vec<String>,
     listed: LeftOut,
     is_present: bool,
+    is_renamed: bool,
     /// Lines of its definition. Later work may have added others.
     wanted: Vec<String>,
     unwanted: Vec<String>,
@@ -64,7 +65,15 @@ impl Expectations {
         if !is_present {
             listed.sql = entry.drop.trim().to_string();
         }
-        self.objects.push(Expected { key: entry.key(), homes, listed, is_present, wanted, unwanted });
+        self.objects.push(Expected {
+            key: entry.key(),
+            homes,
+            listed,
+            is_present,
+            is_renamed: false,
+            wanted,
+            unwanted,
+        });
     }
 
     /// For an entry whose own SQL the load runs. Postgres may print that differently later, so only grants are compared as text.
@@ -82,6 +91,13 @@ impl Expectations {
 
     pub fn absent(&mut self, entries: &[Entry], at: usize) {
         self.add(entries, at, false, Vec::new(), lines(&entries[at]));
+    }
+
+    /// The object that was added last has another name on the other side of the accident. Its SQL would double it, or drop it.
+    pub fn mark_renamed(&mut self) {
+        if let Some(last) = self.objects.last_mut() {
+            (last.is_renamed, last.listed.sql) = (true, String::new());
+        }
     }
 
     /// Leaves out the objects that the report has already, with a better reason.
@@ -116,7 +132,12 @@ impl Expectations {
         // A missing table stands for its indexes.
         found.retain(|(one, _)| !one.homes.iter().any(|home| whole.contains(home)));
         let list = |(one, why): (&Expected, &str)| {
-            let sql = if why == OTHER_ORDER { String::new() } else { one.listed.sql.clone() };
+            // `CREATE TABLE` cannot mend a table that exists.
+            let sql = if one.is_present && one.listed.kind == "table" && live.contains_key(&one.key) {
+                String::new()
+            } else {
+                one.listed.sql.clone()
+            };
             LeftOut { kind: one.listed.kind.clone(), name: format!("{} ({why})", one.listed.name), sql }
         };
         found.into_iter().map(list).collect()
@@ -127,11 +148,17 @@ const OTHER_ORDER: &str = "its columns have another order, because Postgres adds
 
 impl Expected {
     fn judge(&self, live: Option<&Entry>) -> Option<&'static str> {
-        let Some(live) = live else { return self.is_present.then_some("it is missing") };
+        let missing = if self.is_renamed { "the accident has renamed it; rename it back" } else { "it is missing" };
+        let Some(live) = live else { return self.is_present.then_some(missing) };
         let found = lines(live);
         let is_damaged = self.unwanted.iter().any(|line| found.contains(line));
         if !self.is_present {
-            return (is_damaged || !live.kind.ends_with("ACL")).then_some("the accident has made it, and it stays");
+            let made = if self.is_renamed {
+                "the accident has given it this name"
+            } else {
+                "the accident has made it, and it stays"
+            };
+            return (is_damaged || !live.kind.ends_with("ACL")).then_some(made);
         }
         if is_damaged || self.wanted.iter().any(|line| !found.contains(line)) {
             return Some("it is defined differently now");

@@ -179,10 +179,7 @@ impl<'a> Search<'a> {
             match newest_drop(&found.losses, &filter) {
                 Some((loss, object)) if complete.iter().any(|held| has_all_wal_after(held, loss)) => {
                     let mut warnings = found.warnings.clone();
-                    let is_own = |other: &Loss| {
-                        other.id == loss.id || other.run.zip(loss.run).is_some_and(|(one, own)| one.first == own.first)
-                    };
-                    let later = found.losses.first().filter(|newest| !is_own(newest));
+                    let later = found.losses.first().filter(|newest| newest.id != loss.id);
                     warnings.extend(later.and_then(|later| Some((later, later.objects.first()?))).map(
                         |(later, it)| {
                             format!(
@@ -191,7 +188,7 @@ impl<'a> Search<'a> {
                             )
                         },
                     ));
-                    let (id, note) = start_of(loss, object);
+                    let (id, note) = start_of(loss, object, &self.run_up_to(loss, object).await?);
                     warnings.extend(note);
                     return Ok((id, object.clone(), warnings));
                 }
@@ -210,6 +207,14 @@ impl<'a> Search<'a> {
                 None => backups_back *= 4,
             }
         }
+    }
+
+    /// The losses in the drop's database since its run began, the newest first.
+    async fn run_up_to(&self, drop: &Loss, object: &LostObject) -> Result<Losses, Rejected> {
+        let Some(run) = drop.run.filter(|run| run.first != drop.id) else { return Ok(Losses::default()) };
+        let (database, since, until) = (Some(object.database.clone()), Some(run.began), Some(drop.at));
+        let filter = LossFilter { database, since, until, ..LossFilter::default() };
+        self.run(&filter, LOSSES_BEFORE_DROP_MAX).await.map(|(found, _)| found)
     }
 
     /// Searches every repository, because each may have WAL that the others lack. It fails only if none can be searched.
@@ -292,11 +297,22 @@ fn newest_drop<'a>(losses: &'a [Loss], filter: &LossFilter) -> Option<(&'a Loss,
 }
 
 /// A script often drops a table's keys before the table, or empties it first. Returns the moment before all that, and a warning.
-fn start_of(drop: &Loss, object: &LostObject) -> (LossId, Option<String>) {
+/// A run that begins with a change of another table's rows is no reason to leave this table's newest rows out.
+fn start_of(drop: &Loss, object: &LostObject, earlier: &Losses) -> (LossId, Option<String>) {
     let Some(run) = drop.run.filter(|run| run.first != drop.id && !object.is_made_by_run) else {
         return (drop.id, None);
     };
-    let (first, began, id) = (run.first, run.began, drop.id);
+    let matters = |lost: &LostObject| {
+        let is_in_it = object.table.is_none() || lost.oid == object.oid || !lost.parents.is_empty();
+        is_in_it || !matches!(lost.kind, LossKind::Delete | LossKind::Update)
+    };
+    let mut own = earlier.losses.iter().filter(|loss| loss.run.is_some_and(|its| its.first == run.first));
+    let start =
+        own.rfind(|loss| loss.objects_left_out > 0 || loss.objects.iter().any(matters)).filter(|_| !earlier.is_cut);
+    let ((first, began), id) = (start.map_or((run.first, run.began), |loss| (loss.id, loss.at)), drop.id);
+    if first == id {
+        return (id, None);
+    }
     if drop.at.since(began) > RUN_BEFORE_DROP_MAX {
         return (
             id,
@@ -393,8 +409,23 @@ mod tests {
         {
             let run = pgstead_types::backups::LossRun { first, began: Moment(-began_s * 1_000_000), transactions: 2 };
             let drop = Loss { run: Some(run), ..loss(9, LossKind::DropTable, Some("orders")) };
-            let (id, warning) = start_of(&drop, &LostObject { is_made_by_run, ..drop.objects[0].clone() });
+            let (id, warning) =
+                start_of(&drop, &LostObject { is_made_by_run, ..drop.objects[0].clone() }, &Losses::default());
             assert_eq!((id.0.lsn.0, warning.is_some()), (expected, warns));
+        }
+    }
+
+    #[test]
+    fn a_drop_is_not_recovered_from_before_a_change_of_another_tables_rows() {
+        for (kind, oid, expected) in
+            [(LossKind::Delete, 2, 9), (LossKind::Delete, 1, 3), (LossKind::DropConstraint, 2, 3)]
+        {
+            let mut losses = vec![loss(9, LossKind::DropTable, Some("orders")), loss(3, kind, Some("some"))];
+            let run = pgstead_types::backups::LossRun { first: losses[1].id, began: Moment(0), transactions: 2 };
+            losses.iter_mut().for_each(|loss| loss.run = Some(run));
+            losses[1].objects[0].oid = oid;
+            let found = Losses { losses, ..Losses::default() };
+            assert_eq!(start_of(&found.losses[0], &found.losses[0].objects[0], &found).0.0.lsn.0, expected);
         }
     }
 

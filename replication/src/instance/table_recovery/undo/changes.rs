@@ -135,7 +135,12 @@ pub(super) fn plan(before: Vec<Entry>, after: &[Entry], live: &[Entry], defined:
                 taken.insert(at);
                 expected.created(&before, at);
             }
-            (None, _) => expected.restored(&before, at, None),
+            (None, _) => {
+                expected.restored(&before, at, None);
+                if renamed.contains(&at) {
+                    expected.mark_renamed();
+                }
+            }
             (Some(damaged), now) => {
                 let is_changed = text(damaged) != text(entry) || loses_home || is_new_schema;
                 let has_other_owner = has_owner && damaged.owner != entry.owner;
@@ -169,6 +174,9 @@ pub(super) fn plan(before: Vec<Entry>, after: &[Entry], live: &[Entry], defined:
     let is_removable = |entry: &Entry| REPLACEABLE.iter().chain(&ROUTINES_AND_VIEWS).any(|kind| *kind == entry.kind);
     for (at, entry) in after.iter().enumerate().rev().filter(|(_, entry)| !had.contains_key(&entry.key())) {
         changes.expected.absent(after, at);
+        if renamed.contains(&at) {
+            changes.expected.mark_renamed();
+        }
         // A table or a column may have later rows, so it stays with all its parts.
         let stays = homes(after, at).any(|home| !is_removable(&after[home]) && !had.contains_key(&after[home].key()));
         if !stays && !renamed.contains(&at) && now.get(&entry.key()).is_some_and(|now| text(now) == text(entry)) {

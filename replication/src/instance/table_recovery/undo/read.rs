@@ -25,8 +25,6 @@ use std::time::Duration;
 const FIRST_USER_OID: u32 = 16384;
 const TUPLES_IN_QUERY: usize = 50_000;
 const CHUNK_BYTES: usize = 4 << 20;
-/// Of the tables of one transaction.
-const NAMES_MAX: usize = 5;
 /// The sequence `c` belongs to one of the tables `$1`, or to a table of which that is a partition.
 const OWNED: &str =
     "c.oid IN (SELECT objid FROM pg_depend WHERE classid = 1259 AND refclassid = 1259 AND deptype IN ('a', 'i')
@@ -45,6 +43,7 @@ impl Instance {
         &self,
         (database, xid): (&str, u32),
         (steps, timeline): (&[AccidentStep], Timeline),
+        written_beside: Vec<String>,
         absent: &BTreeSet<String>,
         progress: CloneProgress<'_>,
     ) -> Result<bool> {
@@ -75,7 +74,7 @@ impl Instance {
         })?;
         // The database may be created, renamed or opened in the WAL before the accident.
         let outside = Sql::connect(&config).await?;
-        let (spool, reading) = (Spool::create(&config)?, Reading { xid, ..Reading::default() });
+        let (spool, reading) = (Spool::create(&config)?, Reading { xid, written_beside, ..Reading::default() });
         let mut reader =
             Reader { copy: Session::Copy(outside.client()), feed, spool, reading, earlier_objects: BTreeSet::new() };
         reader.replay_until(first).await?;
@@ -150,7 +149,13 @@ impl Reader<'_> {
         for step in steps {
             let is_changed =
                 |table: &&Table| step.defined.contains(&table.oid) || step.tuples.contains_key(&table.file);
-            let names = self.reading.tables.iter().filter(is_changed).take(NAMES_MAX).map(|table| table.name.clone());
+            let names = self
+                .reading
+                .tables
+                .iter()
+                .filter(is_changed)
+                .filter(|table| table.kind == 'r')
+                .map(|table| table.name.clone());
             self.reading.transactions.push((step.xid, names.collect()));
         }
         // Only a change of the catalogs, whose files have the low numbers, changes a definition.

@@ -6,7 +6,7 @@
 use super::moved_rows;
 use super::spool::{Image, Reading, Spool};
 use super::tables::{self, Column, Table};
-use super::target::{Places, Target, array, on_table, pick, text_of};
+use super::target::{KEY_IS_TAKEN, Places, Target, array, on_table, pick, text_of};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::table_recovery::large_objects::PAGES;
 use crate::instance::table_recovery::session::{Result, Session, oid_array};
@@ -322,7 +322,7 @@ fn take_back_step(target: &Target, number: usize, step: &Step, known: &Places) -
     let clash = String::from_iter(dropped.iter().map(|at| format!(" OR s.want[{0}] <> o[{0}]", at + 1)));
     let conflict = format!(
         "coalesce(s.conflict, CASE WHEN NOT {is_kept} AND NOT {is_as_left}{clash} THEN CASE WHEN s.want IS NULL THEN 'it was deleted since'
-           WHEN n IS NULL THEN 'a newer row has its key' ELSE 'it was changed since' END END)"
+           WHEN n IS NULL THEN '{KEY_IS_TAKEN}' ELSE 'it was changed since' END END)"
     );
     let image = |name: &str, side: &str| {
         let (key, row) = (stage_row(&target.key, ""), target.row(|at| format!("c{at}")));

@@ -38,6 +38,8 @@ pub(super) struct Reading {
     pub sequences: Vec<Sequence>,
     /// The id of each transaction, and the relations that it has changed.
     pub transactions: Vec<(u32, Vec<String>)>,
+    /// The tables in which other transactions have deleted or updated rows between those.
+    pub written_beside: Vec<String>,
     /// The unlogged tables that have lost their rows.
     pub unlogged: BTreeSet<String>,
     pub removed_objects: LargeObjects,

@@ -54,6 +54,9 @@ pub(super) const FUNCTIONS: &str = "CREATE TEMP TABLE tried (id int8, why text);
     END $$;
     GRANT EXECUTE ON FUNCTION pg_temp.try_rows(text, int8) TO PUBLIC";
 
+/// The conflict of a removed row whose key another row has taken.
+pub(super) const KEY_IS_TAKEN: &str = "a newer row has its key";
+
 /// Positions in [`Target::columns`].
 pub(super) type Places = BTreeSet<usize>;
 

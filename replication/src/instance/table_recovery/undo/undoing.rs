@@ -24,6 +24,8 @@ const COPIES: u64 = 5;
 const ROUNDS_MAX: u32 = 32;
 /// Of a run.
 const TRANSACTIONS_SHOWN: usize = 30;
+/// Of one transaction, and of the other work during a run.
+const TABLES_SHOWN: usize = 8;
 
 pub(in crate::instance::table_recovery) struct Undoing<'a> {
     waits: Waits<'a>,
@@ -41,6 +43,13 @@ struct Work<'a> {
 
 fn listed(kind: &str, name: String) -> LeftOut {
     LeftOut { kind: kind.into(), name, sql: String::new() }
+}
+
+fn some_of(names: &[String]) -> String {
+    match names.split_at(names.len().min(TABLES_SHOWN)) {
+        (shown, []) => shown.join(", "),
+        (shown, others) => format!("{}, and {} more", shown.join(", "), others.len()),
+    }
 }
 
 impl<'a> Undoing<'a> {
@@ -66,9 +75,24 @@ impl<'a> Undoing<'a> {
             parts::add(cluster, &mut live, |table| reading.defined.contains(&table.key())).await?;
         }
         let mut changes = changes::plan(std::mem::take(&mut reading.before), &reading.after, &live, &reading.defined);
+        // A materialized view that the accident has created again has the rows of the damaged tables.
+        let remaining =
+            BTreeSet::from_iter(reading.after.iter().filter(|entry| entry.is_relation()).map(|entry| entry.oid));
+        let present = BTreeSet::from_iter(live.iter().filter(|entry| entry.is_relation()).map(|entry| entry.names().1));
+        let replaced = changes
+            .plan
+            .entries
+            .iter()
+            .filter(|entry| entry.kind == "MATERIALIZED VIEW" && !remaining.contains(&entry.oid));
+        let replaced = &BTreeSet::from_iter(replaced.map(|entry| entry.names().1)) & &present;
         let taken = || changes.plan.taken.iter().map(|at| &changes.plan.entries[*at]);
         let created = BTreeSet::from_iter(taken().filter(|entry| entry.is_relation()).map(|entry| entry.names().1));
-        changes.plan.relations.extend(reading.materialized_views.drain(..).filter(|view| created.contains(&view.name)));
+        changes.plan.relations.extend(
+            reading
+                .materialized_views
+                .drain(..)
+                .filter(|view| created.contains(&view.name) || replaced.contains(&view.name)),
+        );
         let mut report = RecoveryReport { size, ..plan::describe(&changes.plan, &changes.left_out, false) };
         report.left_out.extend(reading.unlogged.iter().map(|name| listed("rows of unlogged table", name.clone())));
         report
@@ -147,14 +171,21 @@ impl Work<'_> {
             }
         }
         // Only time has put these together, so the user must be able to see a stranger among them.
-        let (shown, others) = reading.transactions.split_at(reading.transactions.len().min(TRANSACTIONS_SHOWN));
-        for (xid, tables) in shown.iter().filter(|_| shown.len() > 1) {
-            let tables = if tables.is_empty() { String::new() } else { format!(" ({})", tables.join(", ")) };
-            report.notes.push(listed("transaction", format!("{xid} is part of the run{tables}")));
+        if reading.transactions.len() > 1 {
+            let named = reading.transactions.iter().filter(|(_, tables)| !tables.is_empty());
+            let mut others = reading.transactions.len();
+            for (xid, tables) in named.take(TRANSACTIONS_SHOWN) {
+                report.notes.push(listed("transaction", format!("{xid} is part of the run ({})", some_of(tables))));
+                others -= 1;
+            }
+            let more = format!("not listed here: {others} of the run");
+            report.notes.extend((others > 0).then(|| listed("transactions", more)));
         }
-        report.notes.extend(
-            (!others.is_empty()).then(|| listed("transactions", format!("{} more are part of the run", others.len()))),
-        );
+        if !reading.written_beside.is_empty() {
+            let why = "other transactions have deleted or updated rows there during the run, and that stays. \
+                If the script has done it, `backup find` lists them with --table, --since and --min-rows 1";
+            report.notes.push(listed("tables", format!("{} ({why})", some_of(&reading.written_beside))));
+        }
     }
 
     async fn keep_moved_rows(&self) -> Result {

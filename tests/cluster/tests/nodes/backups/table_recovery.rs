@@ -287,7 +287,7 @@ mod quick {
         bed.has_rows("app", "1").await?;
         let next = bed.sql("app", "insert into orders (note) values ('new') returning id").await?;
         ensure!(next.parse::<u32>()? > 1000, "the sequence gave {next}");
-        bed.sql("app", "truncate orders").await?;
+        bed.sql("app", "truncate orders cascade").await?;
         let refused = format!("{:#}", bed.run_command(RECOVER).await.err().context("the name is taken")?);
         ensure!(refused.contains("--as") && refused.contains("to undo the later truncate"), "{refused}");
         bed.expect_output("operation list", &["recover tables"]).await?;

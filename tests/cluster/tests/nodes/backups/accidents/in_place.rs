@@ -38,11 +38,17 @@ async fn later_work_stays_and_an_undo_can_be_undone() -> anyhow::Result<()> {
     bed.expect_output(&format!("cluster recover app --undo {xid} --dry-run"), &shown).await?;
     bed.expect_value(state, &damaged).await?;
     let undone = bed.recover(&format!("--undo {xid}")).await?;
-    ensure!(counts(&undone) == "badge 46 0 0 4, member 45 47 0 8, org 0 0 1 1", "{undone:#?}");
+    ensure!(counts(&undone) == "badge 45 0 0 5, member 45 47 0 8, org 0 0 1 1", "{undone:#?}");
     let causes = Vec::from_iter(undone.samples.iter().filter_map(|sample| sample.why.as_deref())).join("\n");
-    for cause in
-        ["changed since", "deleted since", "member_mail_key", "member_org_fkey", "badge_member_fkey", "refers to it"]
-    {
+    for cause in [
+        "changed since",
+        "deleted since",
+        "member_mail_key",
+        "member_org_fkey",
+        "badge_member_fkey",
+        "refers to it",
+        "has not come back",
+    ] {
         ensure!(causes.contains(cause), "no conflict has the cause {cause}: {causes}");
     }
     let facts = "select concat_ws(' ', sum(fired), count(*) filter (where mail like '%!'), count(*) filter (where org not in (table org)), \
@@ -50,7 +56,7 @@ async fn later_work_stays_and_an_undo_can_be_undone() -> anyhow::Result<()> {
     bed.expect_value(facts, "4 1 0 0 A").await?;
 
     let again = bed.recover(&format!("--undo {xid}")).await?;
-    ensure!(counts(&again) == "badge 0 0 0 4, member 0 0 0 8, org 0 0 0 1", "{again:#?}");
+    ensure!(counts(&again) == "badge 0 0 0 5, member 0 0 0 8, org 0 0 0 1", "{again:#?}");
     let back =
         bed.recover(&format!("--undo {}", undone.transaction.context("the undo names its transaction")?)).await?;
     ensure!(!back.differs, "{back:#?}");
@@ -78,12 +84,27 @@ async fn one_row_is_found_and_a_table_without_a_key_gets_a_copy() -> anyhow::Res
     )
     .await?;
 
+    bed.expect_output(&format!("cluster recover app --undo {}", loss.id), &["no row needed a change"]).await?;
+
+    let xid = bed.commit("alter table badge rename member to owner; update badge set owner = 1").await?;
+    let renamed = bed.recover(&format!("--undo {xid}")).await?;
+    ensure!(
+        renamed.left_out.iter().any(|one| one.name.contains("member (the accident has renamed it")),
+        "{renamed:#?}"
+    );
+    let mut advice = renamed.left_out.iter().flat_map(|one| &one.sql);
+    ensure!(
+        !advice.any(|sql| ["ADD member", "DROP", "CREATE TABLE"].iter().any(|it| sql.contains(it))),
+        "{renamed:#?}"
+    );
+
     bed.as_superuser(1, "create database gone").await?;
     bed.as_superuser(1, "drop database gone").await?;
     let dropped = bed.find_losses("--database gone").await?.losses.pop().context("the drop is not listed")?.id;
     for (options, why) in [
         (format!("--undo {dropped}"), "it has dropped the whole database"),
         ("--undo 4000000".into(), "no commit of transaction 4000000"),
+        ("--undo 4000000".into(), "`pgstead backup find` lists"),
         ("--undo orders".into(), "is not the id of a loss"),
         (format!("--undo {xid} --table visits"), "cannot be used with"),
     ] {
@@ -150,6 +171,7 @@ mod quick {
         let script = [
             "set search_path = public; alter table member drop constraint member_pkey cascade",
             "insert into member values (101, 1, 'between@x')",
+            "update org set id = id where id = 20",
             "truncate member",
             "drop table badge",
             "insert into member values (102, 1, 'later@x')",
@@ -161,6 +183,7 @@ mod quick {
         ensure!(run.transactions == 3, "{run:?}");
         let undone = bed.recover(&format!("--undo {}", run.id)).await?;
         ensure!(counts(&undone) == "badge 100 0 0 0, member 101 0 0 0" && !undone.differs, "{undone:#?}");
+        ensure!(undone.notes.iter().any(|note| note.name.starts_with("org (other transactions")), "{undone:#?}");
         let keys =
             "select count(*) from pg_constraint where conname in ('member_pkey', 'badge_member_fkey') and convalidated";
         bed.expect_value(&format!("select ({keys}) || ' ' || count(*) from member"), "2 102").await

@@ -17,7 +17,7 @@ struct Case {
 
 const ROWS: &str = "select string_agg(t::text, '' order by t::text) from t";
 
-const CASES: [Case; 9] = [
+const CASES: [Case; 13] = [
     // A narrower type would cut a later value.
     Case {
         tables: "create table t (id int primary key, price numeric(5, 2)); insert into t values (1, 1.5)",
@@ -101,6 +101,43 @@ const CASES: [Case; 9] = [
         expected: "1.5",
         differs: true,
     },
+    // The accident's rows have got values in a column that is newer than the accident.
+    Case {
+        tables: "create table t (id int primary key); create table gone ()",
+        accident: "begin; drop table gone; insert into t values (1), (2); commit;",
+        later: "alter table t add note text; update t set note = 'paid' where id = 2",
+        query: "select string_agg(t::text, '') from t where id = 2",
+        expected: "(2,paid)",
+        differs: true,
+    },
+    // The key's equality is no operator of Postgres itself.
+    Case {
+        tables: "create extension ltree; create table t (path ltree primary key, v int); insert into t select text2ltree('n' || n), 0 from generate_series(1, 12) n",
+        accident: "update t set v = 1;",
+        later: "",
+        query: "select count(*) from t where v = 0",
+        expected: "12",
+        differs: false,
+    },
+    // A new parent has the key of an old one, and must not get its children.
+    Case {
+        tables: "create table parent (id serial primary key, name text); create table t (id int primary key, parent int references parent);
+            insert into parent (name) values ('a'), ('b'); insert into t values (1, 1), (2, 2)",
+        accident: "truncate parent restart identity cascade;",
+        later: "insert into parent (name) values ('new'); insert into t values (3, 1)",
+        query: ROWS,
+        expected: "(2,2)(3,1)",
+        differs: true,
+    },
+    // The view is there again, with the rows of the damaged table.
+    Case {
+        tables: "create table t (id int primary key); insert into t values (1), (2); create materialized view total as select count(*) from t",
+        accident: "drop materialized view total;\ntruncate t;\ncreate materialized view total as select count(*) from t;",
+        later: "",
+        query: "table total",
+        expected: "2",
+        differs: false,
+    },
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,7 +158,9 @@ async fn no_later_work_is_lost_and_no_old_row_is_left_out_silently() -> anyhow::
             .losses
             .pop()
             .with_context(|| format!("no loss: {accident}"))?;
-        let undone = bed.recover(&format!("--undo {}", first.id)).await.context(*accident)?;
+        // A later change of a definition would count as a part of the run.
+        let named = if later.starts_with("alter") { first.xid.to_string() } else { first.id.to_string() };
+        let undone = bed.recover(&format!("--undo {named}")).await.context(*accident)?;
         let found = value(&session, query).await?;
         if (found.as_str(), undone.differs) != (*expected, *differs) {
             failures.push(format!(
