@@ -81,9 +81,8 @@ impl<'a> Waits<'a> {
         loop {
             tokio::time::sleep(PAUSE).await;
             if Tick::now().since(since) > since.since(self.begun).max(PATIENCE_MIN) {
-                let unknown = || {
-                    "another session holds a lock that the recovery needs; `pgstead cluster queries` shows it".into()
-                };
+                let unknown =
+                    || "another session holds a lock that the recovery needs; `pgstead queries` shows it".into();
                 return Err(InstanceError::Blocked { why: blocker.as_ref().map_or_else(unknown, Blocker::in_words) });
             }
             let Some(Blocker { pid, began: Some(began), .. }) = &blocker else { return Ok(None) };

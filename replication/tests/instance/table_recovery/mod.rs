@@ -160,7 +160,8 @@ async fn a_schema_and_a_database_equal_their_dumps() {
     scene.assert_refused(&scene.order(Objects::Database, None), "database app exists").await;
     scene.live.admin().await.batch_execute("DROP DATABASE app WITH (FORCE)").await.unwrap();
     scene.assert_refused(&scene.order(tables(&["orders"]), None), "has no database app").await;
-    assert_eq!(left_out(&scene.recover(Objects::Database, None).await), ["rows of unlogged table"]);
+    let report = scene.recover(Objects::Database, None).await;
+    assert_eq!(left_out(&report), ["publication", "publication relation", "rows of unlogged table"]);
     scene.assert_dump_is(&before).await;
     assert_eq!(scene.value("SELECT count(*) FROM shop.mails").await, "2");
     scene.recover(Objects::Database, Some(Rename::As("app2".into()))).await;
@@ -186,7 +187,9 @@ async fn a_taken_name_needs_another_and_the_cluster_keeps_its_own_rows() {
         // The second run finds the objects renamed already.
         scene.load(&LoadOrder { dry_run: true, ..scene.order(objects.clone(), rename.clone()) }).await;
         let report = scene.recover(objects, rename).await;
-        assert!(left_out(&report).iter().all(|kind| *kind == "rows of unlogged table"), "{:#?}", report.left_out);
+        // A role that has passed a grant on may not use a new schema.
+        let mut others = report.left_out.iter().filter(|one| one.kind != "rows of unlogged table");
+        assert!(others.all(|one| one.kind == "grant" && one.name.contains("schema rescue")), "{:#?}", report.left_out);
         assert_eq!(scene.value(&format!("SELECT count(*) FROM {table}")).await, rows);
         assert_eq!(scene.value(counts).await, "500 60 2");
         assert_eq!(scene.value("SELECT count(*) FROM pg_index WHERE NOT indisvalid").await, "0");

@@ -159,7 +159,7 @@ async fn no_later_work_is_lost_and_no_old_row_is_left_out_silently() -> anyhow::
             .pop()
             .with_context(|| format!("no loss: {accident}"))?;
         // A later change of a definition would count as a part of the run.
-        let named = if later.starts_with("alter") { first.xid.to_string() } else { first.id.to_string() };
+        let named = if later.starts_with("alter") { first.transaction.to_string() } else { first.id.to_string() };
         let undone = bed.recover(&format!("--undo {named}")).await.context(*accident)?;
         let found = value(&session, query).await?;
         if (found.as_str(), undone.differs) != (*expected, *differs) {
