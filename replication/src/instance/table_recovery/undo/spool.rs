@@ -11,7 +11,6 @@ use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -90,7 +89,7 @@ impl Reading {
 /// The file with the compressed rows.
 pub(super) struct Spool {
     path: PathBuf,
-    file: Arc<File>,
+    file: Arc<fs::File>,
     length: u64,
 }
 
