@@ -32,6 +32,7 @@ const TIED: &[&str] = &[
     "planCluster.maintenance_window",
     "planCluster.snapshots",
     "planCluster.placement_weights",
+    "findLosses.rows_min",
     "updateCluster.postgres",
     "checkUpdate.postgres",
     "updateCluster.members",
