@@ -141,6 +141,10 @@ async fn adopt_site(seed: u64) -> anyhow::Result<bool> {
     let checked = check(&old.target(), &acknowledged).await?;
     ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "site {seed}: {checked:?}");
     if site.has_consumer {
+        // The site's rules may not admit the consumer's new role, so the manual asks for a rule.
+        let rule = bed.folder().join("consumer.toml");
+        std::fs::write(&rule, "[clients]\nallow = [{ from = ['127.0.0.1'], roles = ['pgstead_consumer'] }]\n")?;
+        run(&bed, &format!("cluster update app --file {}", rule.display())).await?;
         let saved = bed.folder().join("strings");
         let uri =
             run(&bed, &format!("cluster connection app --format uri --endpoint consumers --save {}", saved.display()))
