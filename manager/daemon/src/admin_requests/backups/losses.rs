@@ -323,7 +323,7 @@ fn start_of(drop: &Loss, object: &LostObject, earlier: &Losses) -> (LossId, Opti
     }
     let why = format!(
         "the drop at {} is part of a run, so the data is from before that run, at {began}, without the rows written in between. \
-         --undo {first} undoes the whole run and keeps those rows, and --before {id} gives the data from just before the drop",
+         --undo {first} undoes the run from there and keeps those rows, and --before {id} gives the data from just before the drop",
         drop.at
     );
     (first, Some(why))
