@@ -1,6 +1,7 @@
 //! Takes the exclusive locks out of some WAL. A hot standby that replays it can then read a table until its drop commits.
 //!
-//! That is safe only if nobody reads while the replay moves. Each record of a lock becomes an `XLOG_NOOP` of the same length.
+//! That is safe only if no backend runs a query while the startup process replays.
+//! Each `XLOG_STANDBY_LOCK` record becomes an `XLOG_NOOP` of the same length.
 
 use crate::wal::layout::{LOCK, STANDBY, XLOG};
 use crate::wal::records::Records;

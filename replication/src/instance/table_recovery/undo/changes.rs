@@ -1,6 +1,6 @@
 //! Plans the definitions of an undo from three dumps: before the accident, after it, and now. Pure.
 //!
-//! An object is changed back only if the accident has changed it, and nobody has since. The comparison after the commit lists the others.
+//! An object is changed back only if the accident has changed it, and no later DDL has. The comparison after the commit lists the others.
 
 use crate::instance::table_recovery::comparison::{Expectations, lines};
 use crate::instance::table_recovery::dump::{Entry, homes, statements, whole};

@@ -1,7 +1,7 @@
 //! Works out the rows that an undo changes, in temporary tables of the running cluster. It only reads the real tables.
 //!
 //! A shadow starts as the live rows with the touched keys. The accident's transactions are taken back in it, the last one first.
-//! A row goes back one step if it is as that transaction left it. Otherwise somebody has changed it since, and it is a conflict.
+//! A row goes back one step if it is as that transaction left it. Otherwise a later transaction has changed it, and it is a conflict.
 
 use super::moved_rows;
 use super::spool::{Image, Reading, Spool};

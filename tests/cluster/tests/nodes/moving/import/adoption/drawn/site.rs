@@ -106,7 +106,7 @@ impl Site {
                 parameters[name] = pick(random, values).into();
             }
         }
-        // Such a rule admits nobody whose password is stored as MD5, so that site could not have worked.
+        // Under `scram-sha-256`, Postgres refuses a role whose password is stored as MD5, so that site could not have worked.
         if usual.iter().any(|rule| rule.ends_with("scram-sha-256")) && parameters["password_encryption"] == "md5" {
             parameters["password_encryption"] = "scram-sha-256".into();
         }
