@@ -323,6 +323,8 @@ words! {
         HandoverNotStored = "handover_not_stored",
         SourceReplaced = "source_replaced",
         SourceSilent = "source_silent",
+        NoBackups = "no_backups",
+        RepositoryUnusable = "repository_unusable",
         NoBackupYet = "no_backup_yet",
         BackupFailed = "backup_failed",
         BackupLate = "backup_late",
