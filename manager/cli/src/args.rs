@@ -119,7 +119,7 @@ pub enum Commands {
     /// Create, list and revoke join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),
-    /// Add, list and remove IP addresses that the gateways share
+    /// Preview. Add, list and remove IP addresses that the gateways share
     #[command(subcommand)]
     Address(AddressCommands),
     /// Show and rotate the certificate authorities of the deployment and of clusters
@@ -143,7 +143,7 @@ pub enum Commands {
     /// List members, and move them to other nodes
     #[command(subcommand)]
     Member(MemberCommands),
-    /// Enable, show and disable the WireGuard mesh between the nodes
+    /// Preview. Enable, show and disable the WireGuard mesh between the nodes
     #[command(subcommand)]
     Mesh(MeshCommands),
     /// Explain the size of an autoscaled cluster, and post your own figures for it
@@ -193,12 +193,12 @@ pub enum Commands {
     /// Let servers outside this deployment stream a cluster's WAL
     #[command(subcommand)]
     Follower(FollowerCommands),
-    /// Pass HTTP requests to an application, and replay writes in the leader's region
+    /// Preview. Pass HTTP requests to an application, and replay writes in the leader's region
     #[command(subcommand)]
     Replay(ReplayCommands),
     /// Open the web console in a browser, logged in with this profile
     Console(ConsoleArgs),
-    /// Show the round trip and the loss between regions, or between hosts
+    /// Preview. Show the round trip and the loss between regions, or between hosts
     Network(NetworkArgs),
     /// Show long-running operations and wait for them
     #[command(subcommand)]
@@ -208,7 +208,7 @@ pub enum Commands {
     Link(LinkCommands),
     /// Show or follow events
     Events(EventsArgs),
-    /// Add, list and remove the OCI images that members run from
+    /// Preview. Add, list and remove the OCI images that members run from
     #[command(subcommand)]
     Image(ImageCommands),
     /// Send events to URLs, signed and in order
@@ -249,7 +249,7 @@ pub enum NodeCommands {
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Show the nodes that keep the full record with all secrets, or limit their number
+    /// Preview. Show the nodes that keep the full record with all secrets, or limit their number
     Keepers {
         /// The most keepers, from 3 to 16. The other nodes hold only their own clusters
         #[arg(long, value_name = "COUNT")]
@@ -291,10 +291,10 @@ pub enum TokenCommands {
         /// How long the token is valid, up to 7 days
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
         ttl: Duration,
-        /// Admit the host as an edge, which runs only a gateway and holds no secret of a cluster
+        /// Preview. Admit the host as an edge, which runs only a gateway and holds no secret of a cluster
         #[arg(long)]
         edge: bool,
-        /// Admit the host as the witness of two sites. It only votes, and can read no secret
+        /// Preview. Admit the host as the witness of two sites. It only votes, and can read no secret
         #[arg(long, conflicts_with = "edge")]
         witness: bool,
     },
@@ -329,7 +329,7 @@ pub enum MemberCommands {
         #[arg(long)]
         yes: bool,
     },
-    /// Turn data checksums on for one member. A leader hands over first. The member is down while all its pages are rewritten
+    /// Preview. Turn data checksums on for one member. A leader hands over first. The member is down while all its pages are rewritten
     Checksums(MemberActionArgs),
     /// Replace a member with a new one on another node. The old member leaves only after the new one is ready. To move
     /// a leader, switch over first. The old member's snapshots are deleted

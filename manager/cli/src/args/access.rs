@@ -59,10 +59,10 @@ pub enum AccessCommands {
     },
     /// Show the role, scope and expiry of your own token
     Whoami,
-    /// Set up single sign-on by OpenID Connect, and give roles to its groups
+    /// Preview. Set up single sign-on by OpenID Connect, and give roles to its groups
     #[command(subcommand)]
     Sso(super::sso::SsoCommands),
-    /// End your login by single sign-on, and the tokens that it has made
+    /// Preview. End your login by single sign-on, and the tokens that it has made
     Logout,
 }
 

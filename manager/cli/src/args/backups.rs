@@ -72,7 +72,8 @@ pub enum RepositoryCommands {
 
 #[derive(Args, Clone, Debug)]
 pub struct LocationArgs {
-    /// An absolute path that every host has mounted, s3://bucket/prefix, gs://bucket/prefix, or azure://account/container/prefix
+    /// An absolute path that every host has mounted, s3://bucket/prefix, gs://bucket/prefix, or azure://account/container/prefix.
+    /// Preview: S3, Google Cloud and Azure
     #[arg(long)]
     pub url: String,
     /// The URL of a store other than the public cloud's

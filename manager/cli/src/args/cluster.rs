@@ -53,7 +53,7 @@ pub enum ClusterCommands {
         #[command(flatten)]
         create: CreateArgs,
     },
-    /// Take over this host's server of a Patroni cluster, or a plain one, without copying its data. Run it as root on each host,
+    /// Preview. Take over this host's server of a Patroni cluster, or a plain one, without copying its data. Run it as root on each host,
     /// standbys first
     #[command(
         after_help = "Examples:\n  pgstead cluster adopt app --from-file old.uri --patroni /etc/patroni/config.yml --dry-run\n  \
@@ -74,7 +74,7 @@ pub enum ClusterCommands {
     #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
         pgstead cluster restore app app-copy --latest --members 3 --dry-run")]
     Restore(RestoreArgs),
-    /// Undo an accident in the running cluster, or bring tables, a schema or a database back from the backups by name.
+    /// Preview. Undo an accident in the running cluster, or bring tables, a schema or a database back from the backups by name.
     /// --undo changes the damaged rows in place. A recovery by name overwrites nothing. Without options, show the last recovery
     #[command(after_help = "Examples:\n  pgstead cluster recover app --undo 2-4913A10 --dry-run\n  \
         pgstead cluster recover app --table orders --before-drop\n  \
@@ -210,7 +210,7 @@ pub enum ClusterCommands {
     /// Set, show and remove your own certificate for the cluster's server names
     #[command(subcommand)]
     Certificate(CertificateCommands),
-    /// Show the rules for clients and the open sessions with their real addresses, or say whether one client is admitted
+    /// Preview. Show the rules for clients and the open sessions with their real addresses, or say whether one client is admitted
     #[command(
         after_help = "Examples:\n  pgstead cluster clients app\n  pgstead cluster clients app --from 10.1.2.3 --role etl"
     )]

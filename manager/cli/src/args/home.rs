@@ -7,11 +7,11 @@ const NONE: &str = "none";
 
 #[derive(Args, Clone, Debug)]
 pub struct HomeArgs {
-    /// The leader's home regions, the preferred one first, such as eu,us; or none. The leader returns there by a
+    /// Preview. The leader's home regions, the preferred one first, such as eu,us; or none. The leader returns there by a
     /// switchover. After `cluster switchover --to`, it returns only when this option is given again
     #[arg(long, value_name = "REGION,…", value_delimiter = ',')]
     leader_regions: Vec<String>,
-    /// The number of members in each region, such as eu=2,us=1; or none. It sets the number of members. Members move
+    /// Preview. The number of members in each region, such as eu=2,us=1; or none. It sets the number of members. Members move
     /// until the counts match, and none is placed in another region
     #[arg(long, value_name = "REGION=N,…", value_parser = members_in)]
     pub members_in: Option<MembersIn>,

@@ -7,16 +7,16 @@ use std::str::FromStr;
 /// Of a new cluster, or a change: what is not named stays as it is.
 #[derive(Args, Clone, Debug, Default)]
 pub struct IoLimitArgs {
-    /// Limit each member's Postgres to N reads per second (at least 100); or none [new clusters: none]
+    /// Preview. Limit each member's Postgres to N reads per second (at least 100); or none [new clusters: none]
     #[arg(long = "io-read-iops", value_name = "N", value_parser = limit::<Iops>)]
     pub read_iops: Option<Limit<Iops>>,
-    /// Limit each member's Postgres to N writes per second (at least 100); or none [new clusters: none]
+    /// Preview. Limit each member's Postgres to N writes per second (at least 100); or none [new clusters: none]
     #[arg(long = "io-write-iops", value_name = "N", value_parser = limit::<Iops>)]
     pub write_iops: Option<Limit<Iops>>,
-    /// Limit each member's Postgres to reading SIZE per second, such as 200MB; or none [new clusters: none]
+    /// Preview. Limit each member's Postgres to reading SIZE per second, such as 200MB; or none [new clusters: none]
     #[arg(long = "io-read-rate", value_name = "SIZE", value_parser = limit::<IoRate>)]
     pub read_rate: Option<Limit<IoRate>>,
-    /// Limit each member's Postgres to writing SIZE per second, such as 200MB; or none [new clusters: none]
+    /// Preview. Limit each member's Postgres to writing SIZE per second, such as 200MB; or none [new clusters: none]
     #[arg(long = "io-write-rate", value_name = "SIZE", value_parser = limit::<IoRate>)]
     pub write_rate: Option<Limit<IoRate>>,
 }

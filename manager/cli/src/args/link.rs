@@ -53,7 +53,7 @@ pub struct CreateLinkArgs {
     /// Link only these tables, such as orders,shop.items [default: all]
     #[arg(long, value_name = "TABLES", value_delimiter = ',')]
     pub tables: Vec<String>,
-    /// Send changes in both directions. Each row must be written on one side only
+    /// Preview. Send changes in both directions. Each row must be written on one side only
     #[arg(long)]
     pub two_way: bool,
     /// Use this database on both sides [default: each cluster's own]

@@ -18,7 +18,7 @@ pub struct PlacementArgs {
     /// Spread members over at least N zones
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,
-    /// zone or region: only standbys outside of the leader's acknowledge commits, so that a failover follows its loss
+    /// Preview. zone or region: only standbys outside of the leader's acknowledge commits, so that a failover follows its loss
     /// [default: host]
     #[arg(long, value_name = "LOSS")]
     pub survive: Option<Survive>,

@@ -53,7 +53,7 @@ pub struct QuotaArgs {
     /// Limit the volumes of all members together, such as 2TB; none removes the limit. New clusters must then set --volume-limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub storage: Option<Limit<QuotaSize>>,
-    /// Allow only clusters in containers or microVMs; false ends the rule. Existing plain clusters keep running
+    /// Preview. Allow only clusters in containers or microVMs; false ends the rule. Existing plain clusters keep running
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub isolated: Option<bool>,
 }

@@ -6,14 +6,14 @@ use pgstead_types::spec::SHARE_WEIGHT_MAX;
 
 #[derive(Args, Clone, Debug)]
 pub struct ResourceArgs {
-    /// CPUs that each member reserves, such as 2 or 0.5; or none. It may use more while they are idle. With this option, pgstead
+    /// Preview. CPUs that each member reserves, such as 2 or 0.5; or none. It may use more while they are idle. With this option, pgstead
     /// refuses a node that lacks the CPUs or the memory
     #[arg(long, value_name = "N", value_parser = cpus)]
     pub cpu: Option<Cpus>,
-    /// The most CPUs that each member may use, even on an idle node; or none
+    /// Preview. The most CPUs that each member may use, even on an idle node; or none
     #[arg(long, value_name = "N", value_parser = cpus)]
     pub cpu_limit: Option<Cpus>,
-    /// The cluster's share of a contended node, 1 to 100; none counts as 1
+    /// Preview. The cluster's share of a contended node, 1 to 100; none counts as 1
     #[arg(long, value_name = "N", value_parser = weight)]
     pub weight: Option<u16>,
 }

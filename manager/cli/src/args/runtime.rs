@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 #[derive(Args, Clone, Debug)]
 pub struct RuntimeArgs {
     /// process: run Postgres as the node's user for all clusters. container: run it as the cluster's own user, in its own root
-    /// directory. vm: run each member in a microVM, from --image. A new cluster without --image gets process
+    /// directory. vm: run each member in a microVM, from --image. A new cluster without --image gets process. Preview: container and vm
     #[arg(long, value_name = "HOW", value_parser = parse_runtime)]
     pub runtime: Option<Runtime>,
-    /// Run Postgres in a container or a microVM from this image (see `pgstead image list`). none: use the hosts' packages, and stay in a container
+    /// Preview. Run Postgres in a container or a microVM from this image (see `pgstead image list`). none: use the hosts' packages, and stay in a container
     #[arg(long, value_name = "NAME")]
     pub image: Option<String>,
-    /// Let Postgres connect from its container to these hosts or networks, such as db.example.com:5432,10.0.0.0/24; or none. They
+    /// Preview. Let Postgres connect from its container to these hosts or networks, such as db.example.com:5432,10.0.0.0/24; or none. They
     /// replace the present ones
     #[arg(long, value_name = "DEST,…", value_parser = egress)]
     pub egress: Option<BTreeSet<Destination>>,

@@ -54,22 +54,22 @@ pub struct SpecKeyArgs {
     /// volume's space. Slots that exceed it are invalidated, the furthest behind first [default: auto]
     #[arg(long, value_name = "SIZE")]
     pub slot_wal_budget: Option<WalBudget>,
-    /// Create a role for consumers of logical slots (change data capture, subscriptions). On Postgres 17 and later, a
+    /// Preview. Create a role for consumers of logical slots (change data capture, subscriptions). On Postgres 17 and later, a
     /// slot survives a change of leader if it was created with failover => true. On older versions it survives if it
     /// was created before the standbys last started
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub logical_replication: Option<bool>,
-    /// Size of each member's volume, such as 200GB; lvm pools only [default: the pool's setting]
+    /// Preview. Size of each member's volume, such as 200GB; lvm pools only [default: the pool's setting]
     #[arg(long, value_name = "SIZE")]
     pub volume_size: Option<VolumeSize>,
-    /// Grow a nearly full volume automatically, up to this size
+    /// Preview. Grow a nearly full volume automatically, up to this size
     #[arg(long, value_name = "SIZE")]
     pub volume_limit: Option<VolumeSize>,
-    /// When and how much a volume grows, such as "below 20% add 25%": a threshold of free space, then a percentage or
+    /// Preview. When and how much a volume grows, such as "below 20% add 25%": a threshold of free space, then a percentage or
     /// size to add
     #[arg(long, value_name = "RULE")]
     pub volume_growth: Option<VolumeGrowth>,
-    /// Give each member a separate WAL volume of this size, such as 20GB, so that WAL and data cannot use up each
+    /// Preview. Give each member a separate WAL volume of this size, such as 20GB, so that WAL and data cannot use up each
     /// other's space; lvm pools only
     #[arg(long, value_name = "SIZE")]
     pub wal_volume_size: Option<VolumeSize>,

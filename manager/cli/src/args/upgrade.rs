@@ -14,7 +14,7 @@ pub struct UpgradeArgs {
     /// Upgrade to this major version of Postgres. Repeat the command to watch an upgrade that is under way
     #[arg(long, value_name = "VERSION", value_parser = parse_major, conflicts_with_all = ["undo", "cancel"])]
     pub to: Option<u16>,
-    /// Upgrade to the Postgres of this image, for a cluster that runs from an image. --to may then be left out
+    /// Preview. Upgrade to the Postgres of this image, for a cluster that runs from an image. --to may then be left out
     #[arg(long, value_name = "NAME", conflicts_with_all = ["undo", "cancel"])]
     pub image: Option<String>,
     /// With --minor and --image, accept an image with another C library or ICU. Rebuild the indexes on text afterwards
