@@ -20,5 +20,18 @@ if [ "${1-}" = arm64 ] && [ "$(uname -m)" != aarch64 ]; then
     target=aarch64-unknown-linux-gnu
     export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=${CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER:-aarch64-linux-gnu-gcc}
 fi
-PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --profile dist ${CI:+--locked} ${target:+--target "$target"} -p pgstead >&2
+cargo_home=${CARGO_HOME:-$HOME/.cargo}
+export PATH=$PATH:$cargo_home/bin
+
+# Panic messages hold the paths of source files. With these names in their place, the binary is the same wherever it is built.
+# Cargo gives the workspace's own files by relative paths.
+read -ra flags <<<"${RUSTFLAGS-}"
+flags+=(
+    "--remap-path-prefix=$(realpath --canonicalize-missing --no-symlinks "${CARGO_TARGET_DIR:-target}")=target"
+    # A machine with the component rust-src would name its own copy of the standard library.
+    "--remap-path-prefix=$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')"
+    "--remap-path-prefix=$cargo_home/registry/src=/cargo"
+)
+# Unlike RUSTFLAGS, this variable allows spaces in a path.
+CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") cargo build --profile dist ${CI:+--locked} ${target:+--target "$target"} -p pgstead >&2
 realpath -- "${CARGO_TARGET_DIR:-target}/$target/dist/pgstead"

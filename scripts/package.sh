@@ -39,7 +39,7 @@ package=target/package/pgstead_${version}_$architecture.deb
 # The same binary and commit give the same package.
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 
-# The package is not published, so its maintainer is the person who builds it: Debian's variables, or else the author of the commit.
+# The maintainer is the person who builds the package: Debian's variables, or else the author of the commit.
 if [ -n "${DEBEMAIL-}" ]; then
     maintainer="${DEBFULLNAME:-$(id -un)} <$DEBEMAIL>"
 else
@@ -97,8 +97,10 @@ touch "$stage/debian/control"
 libraries=$(cd "$stage" && DEB_HOST_ARCH=$architecture dpkg-shlibdeps ${tools:+"-l/usr/${tools%-}/lib"} -O "$root/usr/bin/pgstead")
 # The libraries of a cross compiler have names such as libc6:arm64 and libgcc-s1-arm64-cross. A host with that processor has the plain ones.
 libraries=$(sed -E "s/:$architecture|-$architecture-cross//g" <<<"$libraries")
+# The size of a directory depends on the file system, so each one counts as 1 KiB, as in dpkg-gencontrol.
+installed_kib=$(find "$root" -type f -printf '%s\n' -o -printf '1\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }')
 sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#shlibs:Depends=}/" \
-    -e "s/@SIZE@/$(du -sk --apparent-size "$root" | cut -f 1)/" packaging/debian/control |
+    -e "s/@SIZE@/$installed_kib/" packaging/debian/control |
     maintainer=$maintainer awk '$0 == "Maintainer: @MAINTAINER@" { $0 = "Maintainer: " ENVIRON["maintainer"] } 1' | put DEBIAN/control
 install packaging/debian/{postinst,prerm,postrm} "$root/DEBIAN/"
 (cd "$root" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) | put DEBIAN/md5sums
