@@ -58,6 +58,11 @@ test-all: ## Run everything that has not passed on this commit yet, as root: a d
 	@scripts/setup.sh build postgres runner python
 	@scripts/rotation/main.py all
 
+.PHONY: evidence
+evidence: ## Write docs/reference/evidence.md from the history of `make test-all`: what passed, what failed and what did not run
+	@scripts/setup.sh python
+	@scripts/rotation/evidence.py
+
 BUDGET_MINUTES ?= 15
 .PHONY: test-some
 test-some: ## Run what failed, what is near the changes, and what passed longest ago, for BUDGET_MINUTES, as root
@@ -152,6 +157,11 @@ ARCH :=
 package: ## Build the Debian package, the RPM and an archive with the binary into target/package, and their symbols (ARCH=arm64 for Arm)
 	@scripts/setup.sh package
 	@scripts/package.sh "$(ARCH)"
+
+.PHONY: release
+release: ## Make all files of a release in target/publish, from a tagged commit that has passed everything (SIGNING_KEY=fingerprint signs)
+	@scripts/setup.sh python
+	@scripts/release.sh
 
 .PHONY: try-package
 try-package: ## Install, drill, upgrade and remove the package on three clean Debian 12 containers with systemd, as root

@@ -3,8 +3,9 @@
 import fcntl
 import json
 import os
+import platform
 import time
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from parts import Part
@@ -18,6 +19,22 @@ class Entry:
     took_s: float = 0.0
     # Set while the last run is a failure. The next run gets the same seed, so that it meets the same faults.
     failed_with_seed: int | None = None
+    # The commit of the last failure. It stays after a pass, so that the evidence can name what needed a second try.
+    failed_on: str = ""
+    # Of the last pass: the machine, the shell line with its seed, and the lines of output that `Part.quoted` selects.
+    system: str = ""
+    command: str = ""
+    quotes: list[str] = field(default_factory=list)
+
+
+def find_history() -> Path:
+    return Path(os.environ.get("PGSTEAD_TEST_HISTORY") or "target/test-history.json")
+
+
+def describe_system() -> str:
+    """The evidence publishes this, so it has neither the host's name nor a vendor's suffix of the kernel."""
+    kernel = ".".join(platform.release().split(".")[:2])
+    return f"{platform.freedesktop_os_release()['PRETTY_NAME']}, {platform.machine()}, Linux {kernel}"
 
 
 def lock(path: Path) -> None:
@@ -39,6 +56,9 @@ class History:
             # The commit of the last run that chose tests.
             self.commit: str = stored["commit"]
             self.entries = {name: Entry(**entry) for name, entry in stored["parts"].items()}
+            # The commit of the last run of any kind, and the group of each part that the commit has.
+            self.planned_on: str = stored.get("planned_on", "")
+            self.plan: dict[str, str] = dict(stored.get("plan", {}))
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise SystemExit(f"rotation: {path} is no history of tests ({error}); remove it to begin anew") from error
 
@@ -56,18 +76,26 @@ class History:
         took_s = self.of(part).took_s
         return max(took_s, part.expected_s) if part.command else took_s or part.expected_s
 
-    def note_pass(self, part: Part, commit: str, took_s: float) -> None:
-        self.entries[part.name] = Entry(time.time(), commit, took_s)
+    def note_plan(self, parts: list[Part], commit: str) -> None:
+        """Listing the tests needs a build. With the plan, the history alone says what did not run."""
+        self.planned_on, self.plan = commit, {part.name: part.group for part in parts}
 
-    def note_failure(self, part: Part, seed: int) -> None:
-        self.entries[part.name] = replace(self.of(part), failed_with_seed=seed)
+    def note_pass(self, part: Part, commit: str, took_s: float, seed: int, quotes: list[str]) -> None:
+        command, failed_on = part.command.replace('"$SEED"', str(seed)), self.of(part).failed_on
+        self.entries[part.name] = Entry(
+            time.time(), commit, took_s, failed_on=failed_on, system=describe_system(), command=command, quotes=quotes
+        )
+
+    def note_failure(self, part: Part, commit: str, seed: int) -> None:
+        self.entries[part.name] = replace(self.of(part), failed_with_seed=seed, failed_on=commit)
 
     def save(self) -> None:
         """An interruption leaves the old file or the new one."""
         parts = {name: asdict(entry) for name, entry in sorted(self.entries.items())}
         draft = self.path.with_suffix(".new")
         draft.parent.mkdir(parents=True, exist_ok=True)
-        draft.write_text(json.dumps({"commit": self.commit, "parts": parts}, indent=1))
+        stored = {"commit": self.commit, "parts": parts, "planned_on": self.planned_on, "plan": self.plan}
+        draft.write_text(json.dumps(stored, indent=1))
         draft.replace(self.path)
 
     def render(self, parts: list[Part], commit: str) -> str:

@@ -5,7 +5,6 @@ The history is the file that PGSTEAD_TEST_HISTORY names, or target/test-history.
 """
 
 import argparse
-import hashlib
 import math
 import os
 import secrets
@@ -14,33 +13,10 @@ import sys
 import time
 from pathlib import Path
 
-from history import History, lock
+from checkout import find_changes, list_overrides, name_commit, watch_for_edits
+from history import History, find_history, lock
 from parts import ALWAYS, LONG, Part, list_all
 from run import Run, say
-
-
-def git(*arguments: str) -> str:
-    """An empty text if git refuses, for example a commit that this clone lacks."""
-    return subprocess.run(["git", *arguments], capture_output=True).stdout.decode(errors="replace").strip()
-
-
-def list_untracked() -> list[str]:
-    return [path for path in git("ls-files", "-z", "--others", "--exclude-standard").split("\0") if path]
-
-
-def name_commit() -> str:
-    """Changes that are not committed are part of the name, so that their results never count for the commit."""
-    changes = git("diff", "HEAD") + "".join(path + git("hash-object", "--", path) for path in list_untracked())
-    suffix = "+" + hashlib.sha256(changes.encode()).hexdigest()[:6] if changes else ""
-    return (git("rev-parse", "--short=10", "HEAD") or "no-commit") + suffix
-
-
-def find_changes(last_run: str) -> list[str]:
-    """The files that differ from the last run's commit. Without one, those that the last day's commits have changed."""
-    base = git("rev-parse", "--quiet", "--verify", last_run.partition("+")[0] + "^{commit}")
-    day_before_s = int(git("log", "-1", "--format=%ct") or 0) - 24 * 3600
-    base = base or git("rev-list", "-1", f"--before=@{day_before_s}", "HEAD") or "HEAD"
-    return git("diff", "--name-only", "--no-renames", base).splitlines() + list_untracked()
 
 
 def select(parts: list[Part], groups: list[str]) -> list[Part]:
@@ -61,6 +37,19 @@ def parse_minutes(text: str) -> float:
     return minutes
 
 
+def begin_run(history: History) -> Run:
+    circumstances = list_overrides()
+    if os.geteuid() == 0:
+        # Without CI, a test that cannot make a network namespace passes with a note. That must not count.
+        os.environ["CI"] = "true"
+    else:
+        circumstances["a user other than root"] = "yes"
+    if circumstances:
+        say(f"these results do not count for a release, because of: {', '.join(circumstances)}")
+    commit = name_commit(repr(circumstances) if circumstances else "")
+    return Run(history, commit, secrets.randbelow(1_000_000), was_edited=watch_for_edits())
+
+
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     modes = parser.add_subparsers(dest="mode", required=True)
@@ -78,10 +67,11 @@ def main() -> int:
     # Otherwise the variables of the calling make, such as PARTS, would reach the targets that are run from here.
     for name in ("MAKEFLAGS", "MAKELEVEL", "PARTS", "ONLY"):
         os.environ.pop(name, None)
-    path = Path(os.environ.get("PGSTEAD_TEST_HISTORY") or "target/test-history.json")
+    path = find_history()
     lock(path)
     history = History(path)
-    parts, run = list_all(), Run(history, name_commit(), secrets.randbelow(1_000_000))
+    run, parts = begin_run(history), list_all()
+    history.note_plan(parts, run.commit)
     say(f"commit {run.commit}, seed {run.seed}, history in {history.path}")
     if asked.mode == "some":
         parts = [part for part in parts if part not in ALWAYS]

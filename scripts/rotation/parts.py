@@ -22,6 +22,8 @@ class Part:
     is_in_ci: bool = True
     # Names of files and folders that concern a command.
     about: str = ""
+    # A pattern for the lines of a command's output that the history keeps, and the page of evidence quotes.
+    quoted: str = ""
 
     @property
     def group(self) -> str:
@@ -40,8 +42,13 @@ def words_of(path: str) -> set[str]:
     return {step.removesuffix("s") for step in steps} - common
 
 
-def make(target: str, minutes: float) -> Part:
-    return Part(target, minutes * 60, command=f"make {target}", is_in_ci=False)
+def make(target: str, minutes: float, quoted: str = "") -> Part:
+    return Part(target, minutes * 60, command=f"make {target}", is_in_ci=False, quoted=quoted)
+
+
+def simulation(name: str, options: str) -> Part:
+    """`make test` has fixed seeds. This part tries new ones."""
+    return Part(name, 1800, command=f'make sim {options} START="$SEED"', is_in_ci=False, quoted=r"sim: \d+ seeds, ")
 
 
 def deployments_on(major: int, site: str = "ordinary", without: str = "") -> Part:
@@ -52,7 +59,7 @@ def deployments_on(major: int, site: str = "ordinary", without: str = "") -> Par
     return Part(f"postgres-{major}", 240, command=command, about="majors")
 
 
-ALWAYS = [make("verify", 30), make("test", 15)]
+ALWAYS = [make("verify", 30), make("test", 15, quoted=r"test: the (testbeds|data) | *Summary \[")]
 ROTATING = [
     # The debug build takes the release's place, so this tests everything about the package but its size.
     Part(
@@ -78,6 +85,7 @@ ROTATING = [
         300,
         command='PGSTEAD_BIN=target/debug/pgstead make drill-random MINUTES=3 SEED="$SEED"',
         about="random situations assessments",
+        quoted=r"KIND +ROUNDS |[a-z-]+( +\d+){3} |seed \d+: \d+ rounds, ",
     ),
 ]
 LONG = [
@@ -86,7 +94,9 @@ LONG = [
     Part("microvm", 14400, command="scripts/setup.sh slow-tier && scripts/test.sh microvm", is_in_ci=False),
     *(make(target, 20) for target in ["drivers", "switchovers", "upgrade", "try-package", "try-ansible", "try-readme"]),
     *(make(target, 20) for target in ["try-reboot", "docker", "try-ci", "faults"]),
-    make("suites", 60),
+    make("suites", 60, quoted=r"[a-z-]+, [a-z-]+: \d+ (of|switchovers,) |\d+ differences have "),
+    simulation("sim", "SEEDS=2000"),
+    simulation("sim-combined", "KIND=--combined SEEDS=1000"),
     make("vm-arm64", 60),
     make("try-debian", 150),
     Part("vm", 7200, command="make vm BODIES=all", is_in_ci=False),

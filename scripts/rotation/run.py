@@ -2,8 +2,10 @@
 
 import math
 import os
+import re
 import subprocess
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from xml.etree import ElementTree
@@ -30,11 +32,28 @@ def read_report(path: Path) -> dict[str, float | None]:
     }
 
 
+def run_and_read(command: list[str], env: dict[str, str]) -> tuple[int, str]:
+    """Shows and returns the output. It stops reading when the command ends: a leftover process may hold the pipe."""
+    output = b""
+    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as child:
+        assert child.stdout
+        os.set_blocking(child.stdout.fileno(), False)
+        while True:
+            status, chunk = child.poll(), child.stdout.read() or b""
+            print(chunk.decode(errors="replace"), end="", flush=True)
+            output += chunk
+            if status is not None:
+                return status, output.decode(errors="replace")
+            time.sleep(0.1)
+
+
 @dataclass
 class Run:
     history: History
     commit: str
     seed: int
+    # Whether a tracked file other than a document differs from when the run began.
+    was_edited: Callable[[], bool] = lambda: False
     done: set[Part] = field(default_factory=set)
     failed: list[str] = field(default_factory=list)
     # The runner's summary of each batch.
@@ -57,21 +76,29 @@ class Run:
                 self.run_tests(batch)
             else:
                 self.run_command(batch[0])
+            if self.was_edited():
+                say(f"the checkout has changed during the run, so this batch does not count for {self.commit}")
             self.done.update(batch)
             self.history.save()
 
-    def note(self, part: Part, took_s: float | None, seed: int) -> None:
+    def note(self, part: Part, took_s: float | None, seed: int, output: str = "") -> None:
+        commit = f"{self.commit}+edited" if self.was_edited() else self.commit
         if took_s is None:
             self.failed.append(part.name)
-            self.history.note_failure(part, seed)
+            self.history.note_failure(part, commit, seed)
         else:
-            self.history.note_pass(part, self.commit, took_s)
+            quotes = [line.strip() for line in output.splitlines() if re.match(part.quoted, line)]
+            self.history.note_pass(part, commit, took_s, seed, quotes)
 
     def run_command(self, part: Part) -> None:
         earlier = self.history.of(part).failed_with_seed
         seed, begun_s = self.seed if earlier is None else earlier, time.monotonic()
-        status = subprocess.run(["bash", "-c", part.command], env={**os.environ, "SEED": str(seed)}).returncode
-        self.note(part, time.monotonic() - begun_s if status == 0 else None, seed)
+        command, env = ["bash", "-c", part.command], {**os.environ, "SEED": str(seed)}
+        if part.quoted:
+            status, output = run_and_read(command, env)
+        else:
+            status, output = subprocess.run(command, env=env).returncode, ""
+        self.note(part, time.monotonic() - begun_s if status == 0 else None, seed, output)
 
     def run_tests(self, batch: list[Part]) -> None:
         tier = batch[0].tier

@@ -12,9 +12,10 @@ from pathlib import Path
 CHECKOUT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(CHECKOUT / "scripts/rotation"))
 
+from checkout import find_changes, name_commit  # noqa: E402
 from choice import near, next_batch, oldest_first  # noqa: E402
 from history import Entry, History, lock  # noqa: E402
-from main import find_changes, name_commit, parse_minutes  # noqa: E402
+from main import parse_minutes  # noqa: E402
 from parts import Part, list_tests  # noqa: E402
 from run import Run  # noqa: E402
 
