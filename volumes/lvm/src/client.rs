@@ -10,6 +10,7 @@ use pgstead_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -90,6 +91,24 @@ pub struct NewThinPool {
     pub metadata: Bytes,
     pub chunk: Bytes,
     pub tags: BTreeSet<Tag>,
+    /// With `None`, LVM chooses among all free extents of the volume group.
+    pub within: Option<Extents>,
+}
+
+/// Ranges of physical extents on one device.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Extents {
+    pub device: PathBuf,
+    pub ranges: Vec<RangeInclusive<u64>>,
+}
+
+impl Extents {
+    /// Formats the extents as lvcreate(8) takes them, such as `/dev/nvme1n1:0-99:200-209`.
+    fn argument(&self) -> Result<String, LvmError> {
+        let mut words = device_args(std::slice::from_ref(&self.device))?;
+        words.extend(self.ranges.iter().map(|range| format!("{}-{}", range.start(), range.end())));
+        Ok(words.join(":"))
+    }
 }
 
 /// A request to create a thin volume.
@@ -264,12 +283,20 @@ impl Lvm {
             .args(["--type", "thin-pool", "--size"])
             .arg(size(new.data))
             .args(["--poolmetadatasize".to_string(), size(new.metadata), "--chunksize".to_string(), size(new.chunk)])
+            // The host's `lvm.conf` may turn zeroing off for new pools.
+            .args(["--zero", "y"])
             // Only `lvchange` has the option `--errorwhenfull`, so `lvcreate` gets the setting through `--config`.
             .args(["--config", "activation { error_when_full=1 }", "--discards", "passdown", "--name"])
             .arg(new.path.name.as_str())
             .args(add_tags(&new.tags))
-            .arg(new.path.group.as_str());
+            .arg(new.path.group.as_str())
+            .args(new.within.as_ref().map(Extents::argument).transpose()?);
         self.run(&new.path.group, create).await
+    }
+
+    /// Makes an existing thin pool zero each chunk that it gives to a volume. Chunks that are already allocated are not changed.
+    pub async fn set_zeroing(&self, pool: &LvPath) -> Result<(), LvmError> {
+        self.run(&pool.group, self.change("lvchange").args(["--zero", "y"]).arg(pool.to_string())).await
     }
 
     /// Makes an existing thin pool fail writes at once when it is full, also if pgstead did not create the pool.
@@ -461,6 +488,22 @@ mod tests {
             let run = lvm.runs().pop().unwrap();
             assert!(run.contains(&format!("--setactivationskip {skips} ")), "{run}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_thin_pool_is_created_with_zeroing_and_within_the_given_extents() {
+        let lvm = fake::lvm("");
+        let pool = NewThinPool {
+            path: LvPath { group: "nvme".parse().unwrap(), name: "pool".parse().unwrap() },
+            data: Bytes(400 << 20),
+            metadata: Bytes(16 << 20),
+            chunk: Bytes(64 << 10),
+            tags: BTreeSet::new(),
+            within: Some(Extents { device: "/dev/nvme1n1".into(), ranges: vec![0..=102, 200..=207] }),
+        };
+        lvm.create_thin_pool(&pool).await.unwrap();
+        let run = lvm.runs().pop().unwrap();
+        assert!(run.contains(" --zero y ") && run.ends_with(" nvme /dev/nvme1n1:0-102:200-207"), "{run}");
     }
 
     #[test]

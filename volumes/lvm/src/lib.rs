@@ -17,7 +17,7 @@ mod pool_metadata;
 mod thin_delta;
 mod volume_group;
 
-pub use client::{Lvm, LvmError, NewPlainVolume, NewThinPool, NewThinVolume, Snapshot, SnapshotUse, Version};
+pub use client::{Extents, Lvm, LvmError, NewPlainVolume, NewThinPool, NewThinVolume, Snapshot, SnapshotUse, Version};
 pub use hidden_groups::HiddenGroup;
 pub use logical_volume::{Health, Kind, LogicalVolume, WhenFull};
 pub use physical_volume::PhysicalVolume;

@@ -42,6 +42,8 @@ pub enum Kind {
         metadata_size: Bytes,
         chunk: Bytes,
         when_full: WhenFull,
+        /// The pool zeroes each chunk that it gives to a volume. Otherwise the unwritten part of a chunk keeps its old contents.
+        zeroes: bool,
     },
     Thin {
         pool: LvName,
@@ -128,6 +130,7 @@ impl LogicalVolume {
                     Some("error") => WhenFull::Error,
                     _ => WhenFull::Queue,
                 },
+                zeroes: attr(7) == b'z',
             }
         } else if is("thin") {
             let pool = row.required("pool_lv")?.parse();
@@ -249,6 +252,17 @@ mod tests {
             for (text, health) in [(read_only, Health::MetadataReadOnly), (checked, Health::NeedsCheck)] {
                 let volumes = LogicalVolume::read_all(&text).unwrap();
                 assert_eq!(named(&volumes, "pool").health, health);
+            }
+        }
+    }
+
+    #[test]
+    fn a_pool_says_whether_it_zeroes_new_chunks() {
+        for known in KNOWN {
+            for (attr, expected) in [("twi-aotz--", true), ("twi-aot---", false)] {
+                let volumes = LogicalVolume::read_all(&known.whole.replace("twi-aotz--", attr)).unwrap();
+                let pool = named(&volumes, "pool");
+                assert!(matches!(pool.kind, Kind::ThinPool { zeroes, .. } if zeroes == expected), "{pool:?}");
             }
         }
     }

@@ -3,10 +3,13 @@
 
 use super::disk_checks;
 use super::disk_checks::{DEVICE_MIN, DeviceInfo, DiskError};
-use pgstead_lvm::{GroupName, Kind, LvName, LvPath, Lvm, LvmError, NewThinPool, ProgramError, Run, Tag, WhenFull};
+use pgstead_lvm::{
+    Extents, GroupName, Kind, LvName, LvPath, Lvm, LvmError, NewThinPool, ProgramError, Run, Tag, WhenFull,
+};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 /// LVM's smallest chunk size, so that the first write to a page after a snapshot copies little. With this size the largest metadata volume
@@ -209,10 +212,32 @@ async fn fill(lvm: &Lvm, plan: &PoolPlan) -> Result<(), MakePoolError> {
         Some(Kind::ThinPool { .. }) => lvm.set_error_when_full(&path).await?,
         Some(Kind::Thin { .. } | Kind::Other) | None => {
             let (data, metadata, chunk) = (plan.data, plan.metadata, plan.chunk);
-            lvm.create_thin_pool(&NewThinPool { path, data, metadata, chunk, tags: tags(request) }).await?;
+            let within = place(lvm, plan).await?;
+            lvm.create_thin_pool(&NewThinPool { path, data, metadata, chunk, tags: tags(request), within }).await?;
         }
     }
     Ok(())
+}
+
+/// Chooses extents for a pool on one disk, so that its data stays one segment when it grows. LVM would put the metadata right behind the
+/// data, and Linux 6.1 flushes the disk for each segment: a second segment doubles the flushes of every commit.
+async fn place(lvm: &Lvm, plan: &PoolPlan) -> Result<Option<Extents>, LvmError> {
+    // Only in a volume group that was created just now are all free extents known to be at the end.
+    let ([device], PoolProgress::Nothing) = (plan.devices.as_slice(), plan.state) else { return Ok(None) };
+    let Some(group) = lvm.group(&plan.request.group).await? else { return Ok(None) };
+    let extents = |bytes: Bytes| bytes.0.div_ceil(group.extent.0);
+    let all = extents(group.size);
+    let ranges = calc_ranges(all.saturating_sub(extents(group.free)), all, extents(plan.data), extents(plan.metadata));
+    Ok(ranges.map(|ranges| Extents { device: device.path.clone(), ranges }))
+}
+
+/// Returns a range for the data at the start of the free extents, and a range for the metadata and its spare at the end of the disk.
+/// Returns `None` if they do not fit. All arguments are numbers of extents.
+fn calc_ranges(used: u64, all: u64, data: u64, metadata: u64) -> Option<Vec<RangeInclusive<u64>>> {
+    // LVM may round the data up. The room for that is too small for the metadata.
+    let data_end = used + data + metadata.checked_sub(1)?;
+    let metadata_start = all.checked_sub(2 * metadata)?;
+    (data > 0 && data_end < metadata_start).then(|| vec![used..=data_end - 1, metadata_start..=all - 1])
 }
 
 /// Removes what this failed attempt has created, and returns the error to report. The disks were empty before, so no data is lost.
@@ -290,6 +315,14 @@ mod tests {
             assert_eq!((data.0 % (4 << 20), metadata.0 % (4 << 20)), (0, 0));
         }
         assert_eq!(sizes(Bytes(1 << 40)).metadata, Bytes(2 << 30));
+    }
+
+    #[test]
+    fn the_metadata_goes_to_the_end_of_the_disk_if_the_data_has_room_to_grow() {
+        assert_eq!(calc_ranges(240, 6143, 5376, 12), Some(vec![240..=5626, 6119..=6142]));
+        assert_eq!(calc_ranges(740, 6143, 5376, 12), None, "ballast has taken the room");
+        assert_eq!(calc_ranges(0, 6143, 1 << 28, 12), None);
+        assert_eq!(calc_ranges(0, 10, 1, 12), None);
     }
 
     #[test]

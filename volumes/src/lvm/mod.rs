@@ -117,17 +117,7 @@ impl LvmDriver {
         }
         claim(&lvm, &config).await?;
         let path = LvPath { group: config.group.clone(), name: config.pool.clone() };
-        match lvm.volume(&path).await?.ok_or_else(|| LvmPoolError::NoPool { path: path.clone() })?.kind {
-            Kind::ThinPool { when_full: pgstead_lvm::WhenFull::Error, .. } => {}
-            // This thin pool queues writes when full, because its creation was interrupted or pgstead did not create it. Make it fail such
-            // writes at once instead. The pool is used even if that change fails.
-            Kind::ThinPool { .. } => {
-                if let Err(error) = lvm.set_error_when_full(&path).await {
-                    tracing::warn!(pool = %path, %error, "cannot configure the pool to fail writes at once when it is full");
-                }
-            }
-            Kind::Thin { .. } | Kind::Other => return Err(LvmPoolError::NotThin { path }),
-        }
+        ensure_pool_settings(&lvm, &path).await?;
         let inner = Inner { lvm, config, _lock: lock, changes: SyncMutex::default(), asked: SyncMutex::default() };
         inner.open_keys().await?;
         // If an unfinished volume cannot be removed, the pool still opens, so that the node can use its complete volumes. The next creation
@@ -141,6 +131,31 @@ impl LvmDriver {
     pub fn config(&self) -> &LvmConfig {
         &self.inner.config
     }
+}
+
+/// Corrects the settings of a thin pool that pgstead did not create, or that an operator has changed. The pool is used even if a change
+/// fails, because its members must keep running.
+async fn ensure_pool_settings(lvm: &Lvm, path: &LvPath) -> Result<(), LvmPoolError> {
+    let pool = lvm.volume(path).await?.ok_or_else(|| LvmPoolError::NoPool { path: path.clone() })?;
+    let Kind::ThinPool { when_full, zeroes, .. } = pool.kind else {
+        return Err(LvmPoolError::NotThin { path: path.clone() });
+    };
+    if when_full != pgstead_lvm::WhenFull::Error
+        && let Err(error) = lvm.set_error_when_full(path).await
+    {
+        tracing::warn!(pool = %path, %error, "cannot configure the pool to fail writes at once when it is full");
+    }
+    if !zeroes {
+        match lvm.set_zeroing(path).await {
+            Ok(()) => tracing::info!(pool = %path, "turned on the zeroing of new chunks"),
+            Err(error) => tracing::error!(
+                pool = %path,
+                %error,
+                "cannot turn on the zeroing of new chunks, so a volume may get another volume's old data"
+            ),
+        }
+    }
+    Ok(())
 }
 
 /// Finds the volume group, and tags it as this node's if it has no owner. If two nodes claim it at once, at most one succeeds.

@@ -101,6 +101,8 @@ async fn main() -> ExitCode {
     ));
     bodies.extend(own!(lvm_pools;
         a_disk_of_30_tib_becomes_a_pool,
+        a_pools_data_stays_one_segment_when_it_grows,
+        a_new_volume_shows_no_blocks_of_a_removed_one,
         a_pool_that_cannot_be_made_leaves_nothing,
         disks_that_other_hosts_may_need_are_not_wiped,
         a_group_that_lvm_leaves_alone_is_told_as_what_it_is,

@@ -49,6 +49,7 @@ impl LvmFixture {
             metadata,
             chunk,
             tags: BTreeSet::new(),
+            within: None,
         };
         lvm.create_thin_pool(&pool).await.expect("the group has room");
         let config = LvmConfig {

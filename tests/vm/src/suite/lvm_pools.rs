@@ -1,4 +1,5 @@
-//! Tests the creation of pools on disks of different sizes and contents, and volume groups that LVM ignores on this host.
+//! Tests the creation of pools on disks of different sizes and contents, their layout and zeroing, and volume groups that LVM ignores on
+//! this host.
 
 use super::contract::{Bench, made, new_volume};
 use super::lvm_driver::{path, run, stop};
@@ -8,9 +9,9 @@ use pgstead_types::storage::SnapshotWhy;
 use pgstead_types::{Bytes, SnapshotId};
 use pgstead_volumes::{
     DiskError, FileSystemKind, LvmConfig, LvmDriver, LvmPoolError, MakePoolError, NewSnapshot, PoolProgress,
-    PoolRequest, Snapshotted, make_pool, plan_pool,
+    PoolRequest, Removal, Snapshotted, make_pool, plan_pool,
 };
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -49,6 +50,48 @@ pub async fn a_disk_of_30_tib_becomes_a_pool() {
     run("losetup", &["--detach", device]).await;
     run("umount", &["/run/large"]).await;
     run("wipefs", &["-a", DISK]).await;
+}
+
+/// Linux 6.1 flushes a disk for each segment of the pool's data.
+pub async fn a_pools_data_stays_one_segment_when_it_grows() {
+    run("wipefs", &["-a", DISK]).await;
+    make_pool(&plan_pool(asked(DISK, true)).await.expect("it may be wiped")).await.expect("nothing uses it");
+    run("lvm", &["lvextend", "-y", "--extents", "+100%FREE", "made/pool"]).await;
+    let segments = run("lvm", &["lvs", "--all", "--noheadings", "-o", "seg_count", "made/pool_tdata"]).await;
+    run("lvm", &["vgremove", "-ff", "-y", "made"]).await;
+    run("wipefs", &["-a", DISK]).await;
+    assert_eq!(segments.trim(), "1");
+}
+
+pub async fn a_new_volume_shows_no_blocks_of_a_removed_one() {
+    let mut bench = LvmFixture::new(FileSystemKind::Ext4).await;
+    assert!(!shows_old_blocks(&bench).await, "a new pool does not zero its chunks");
+    run("lvm", &["lvchange", "-y", "--zero", "n", "pgs-test/pool"]).await;
+    assert!(shows_old_blocks(&bench).await, "the test finds no old blocks even without zeroing");
+    bench.reopen().await;
+    assert!(!shows_old_blocks(&bench).await, "the driver has not turned zeroing on again");
+}
+
+/// Fills a thin volume and removes it. Returns whether the device of the next volume shows any of that data.
+async fn shows_old_blocks(bench: &LvmFixture) -> bool {
+    const OLD: &[u8; 16] = b"another tenant.\n";
+    let mut blocks = OLD.repeat(1 << 20);
+    // After an activation, a pool allocates from its first free chunk. So both volumes get the same chunks.
+    stop(bench).await;
+    run("lvm", &["lvcreate", "-y", "-V", "16M", "--thin", "-n", "earlier", "pgs-test/pool"]).await;
+    let earlier = OpenOptions::new().write(true).open(path("earlier").device()).expect("it is active");
+    earlier.write_all_at(&blocks, 0).and_then(|()| earlier.sync_all()).expect("the pool has room");
+    drop(earlier);
+    run("lvm", &["lvremove", "-y", "pgs-test/earlier"]).await;
+    stop(bench).await;
+
+    // `mkfs` writes only parts of some chunks.
+    let new = new_volume(1);
+    made(bench.driver(), &new).await;
+    let device = path(&format!("vol-{}", new.id)).device();
+    File::open(device).and_then(|device| device.read_exact_at(&mut blocks, 0)).expect("it is active");
+    bench.driver().remove(new.id, &new.tags, Removal::Hard).await.expect("nothing uses it");
+    blocks.chunks(512).any(|sector| sector.starts_with(OLD))
 }
 
 pub async fn a_pool_that_cannot_be_made_leaves_nothing() {
