@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const SCRIPT: &str = "bench-volumes.sh";
+const COUNTS: &str = "device-writes.sh";
 const LIMIT: Duration = Duration::from_secs(3600 * 2);
 
 pub fn main() -> anyhow::Result<()> {
@@ -22,11 +23,11 @@ pub fn main() -> anyhow::Result<()> {
     ensure!(megabytes <= 4096, "MEGABYTES is {megabytes}; the machine's disks have room for 4096 at most");
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../vm/scripts");
     let product = pgstead_cluster_tests::pgstead_binary()?;
-    let (script, common) = (scripts.join(SCRIPT), scripts.join("common.sh"));
+    let (script, counts, common) = (scripts.join(SCRIPT), scripts.join(COUNTS), scripts.join("common.sh"));
     let parts = std::env::var("PARTS").unwrap_or_default();
     ensure!(parts.chars().all(|c| c.is_ascii_lowercase() || c == ' '), "PARTS is {parts:?}; expected words");
     let run = format!("ROUNDS={rounds} MEGABYTES={megabytes} PARTS='{parts}' exec /payload/{SCRIPT}");
-    let programs = [("pgstead", product.as_path()), ("common.sh", &common), (SCRIPT, &script)];
+    let programs = [("pgstead", product.as_path()), ("common.sh", &common), (COUNTS, &counts), (SCRIPT, &script)];
     let boot = Boot {
         hardware: machine::Hardware::X86_64,
         programs: &programs,

@@ -1,14 +1,15 @@
 #!/bin/bash
 # Inside the machine: what volumes cost and save. Each line `bench <what> <value> <unit>` is one measured value; whoever booted the
-# machine makes medians and ratios of them. ROUNDS: of each; MEGABYTES: of the larger database; PARTS: of plain, stall, copies,
-# replica, room and members, all unless some are named.
+# machine makes medians and ratios of them. ROUNDS: of each; MEGABYTES: of the larger database; PARTS: of writes, plain, stall,
+# copies, replica, room and members, all unless some are named.
 set -euo pipefail
 . /payload/common.sh
+. /payload/device-writes.sh
 export PGSTEAD_PROFILE=/var/lib/pgstead/secrets/admin.json
 export DM_DISABLE_UDEV=1
 rounds=${ROUNDS:-5}
 larger=${MEGABYTES:-2048}
-parts=" ${PARTS:-plain stall copies replica room members} "
+parts=" ${PARTS:-writes plain stall copies replica room members} "
 mkdir -p /sys/fs/cgroup/node
 
 part() { [[ $parts == *" $1 "* ]]; }
@@ -53,6 +54,23 @@ volume() {
     mount -o noatime,nodev,nosuid,errors=remount-ro,discard,noinit_itable "$1" "$2"
     chown postgres:postgres "$2"
 }
+# The counts come first, while nothing else writes to the disks. They vary little, so they have one round.
+count_on_thin() {
+    lvcreate -q -y --type thin -V 6G -n counted nvme/pool >/dev/null
+    volume /dev/nvme/counted "/mnt/$1"
+    count_writes "$1" vdc lvcreate -qq -y --snapshot -n kept nvme/counted
+    umount "/mnt/$1"
+    lvremove -q -y nvme/kept nvme/counted >/dev/null
+}
+if part writes; then
+    volume /dev/vdd /mnt/plain
+    count_writes plain vdd true
+    umount /mnt/plain
+    count_on_thin thin
+    lvextend -q --size +400M nvme/pool >/dev/null
+    count_on_thin grown
+    [ "$parts" != " writes " ] || exit 0
+fi
 lvcreate -q -y --type thin -V 6G -n bare nvme/pool >/dev/null
 volume /dev/nvme/bare /mnt/thin
 volume /dev/vdd /mnt/plain

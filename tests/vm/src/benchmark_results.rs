@@ -47,7 +47,17 @@ const RATIOS: [(&str, &str, &str); 8] = [
     ("data, much by little", "database_large", "database_small"),
 ];
 
+/// The prefixes of the counts from `device-writes.sh`. Each count on a thin volume is compared with the same count on a plain disk.
+const COUNTS: [&str; 3] = ["writes_", "written_", "flushes_"];
+
 impl Measured {
+    /// Returns the count on a plain disk that belongs to the count `name` on a thin volume.
+    fn plain_peer(&self, name: &str) -> Option<&Values> {
+        let (work, kind) = name.rsplit_once('_')?;
+        let is_thin_count = kind != "plain" && COUNTS.iter().any(|prefix| work.starts_with(prefix));
+        self.values.get(&format!("{work}_plain")).filter(|_| is_thin_count)
+    }
+
     /// Records a console line of the form `bench <name> <value> <unit>`, and ignores all other lines.
     pub fn record_line(&mut self, line: &str) -> anyhow::Result<()> {
         let Some(said) = line.strip_prefix("bench ") else { return Ok(()) };
@@ -69,14 +79,19 @@ impl fmt::Display for Measured {
             "\nIn an emulated machine, {} rounds, {build} build: ratios count, the times themselves do not.\n",
             self.rounds
         )?;
-        writeln!(f, "{:<24} {:>10} {:>10}  unit", "what", "median", "highest")?;
+        writeln!(f, "{:<30} {:>10} {:>10}  unit", "what", "median", "highest")?;
         for (name, values) in &self.values {
-            writeln!(f, "{name:<24} {:>10.1} {:>10.1}  {}", values.median(), values.worst(), values.unit)?;
+            writeln!(f, "{name:<30} {:>10.1} {:>10.1}  {}", values.median(), values.worst(), values.unit)?;
         }
         writeln!(f)?;
         for (what, above, below) in RATIOS {
             if let (Some(above), Some(below)) = (self.values.get(above), self.values.get(below)) {
                 writeln!(f, "{what:<48} {:>8.3}", above.median() / below.median())?;
+            }
+        }
+        for (name, thin) in &self.values {
+            if let Some(plain) = self.plain_peer(name) {
+                writeln!(f, "{:<48} {:>8.3}", format!("{name} by a plain disk"), thin.median() / plain.median())?;
             }
         }
         writeln!(f)
@@ -106,5 +121,16 @@ mod tests {
         for odd in ["bench fork 8", "bench fork eight ms"] {
             measured.record_line(odd).unwrap_err();
         }
+    }
+
+    #[test]
+    fn counts_on_a_thin_volume_are_compared_with_a_plain_disk() {
+        let mut measured = Measured { rounds: 1, release: true, values: BTreeMap::new() };
+        for (kind, flushes) in [("plain", 2000), ("thin", 2100), ("grown", 4000)] {
+            measured.record_line(&format!("bench flushes_fresh_{kind} {flushes} requests")).unwrap();
+        }
+        let said = measured.to_string();
+        let ratios = said.lines().filter(|line| line.contains("by a plain disk"));
+        assert_eq!(ratios.filter_map(|line| line.rsplit(' ').next()).collect::<Vec<_>>(), ["2.000", "1.050"], "{said}");
     }
 }
