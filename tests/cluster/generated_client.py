@@ -123,7 +123,7 @@ def cancel_a_query(client: AuthenticatedClient) -> None:
             assert "cancel" in psql.communicate(timeout=PATIENCE_SECONDS)[1]
         finally:
             psql.kill()
-    assert "pg_stat_statements" in list_statements.sync("shop", client=client).unavailable
+    assert not list_statements.sync("shop", client=client).unavailable
 
 
 def apply_the_export(client: AuthenticatedClient) -> None:

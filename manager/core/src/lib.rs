@@ -29,6 +29,7 @@ pub use assessments::following::replayed_by;
 pub use assessments::formats::{self, sessions_not_kept};
 pub use assessments::leader_lost::leader_replaceable_early;
 pub use assessments::link_status::LinkStatus;
+pub use assessments::missing_backups::backup_findings;
 pub use assessments::missing_software::installations_passed_over;
 pub use assessments::pause::kept_leader;
 pub use assessments::planned_stop::obstacle_to_restart;

@@ -518,6 +518,7 @@ impl NodeBackend {
             crate::chores::findings(self, &record, &view.observed),
             self.lines.findings(),
             pgstead_core::replay_findings(&record),
+            pgstead_core::backup_findings(&record),
             pgstead_core::address_findings(&record, &view.observed, &self.policy),
             record.webhook_findings(observations.at),
             expiry::findings(&record.tokens, observations.at),

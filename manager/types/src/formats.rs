@@ -6,6 +6,7 @@
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
 pub const FORM: u32 = SITES;
 /// The format version for a node's processor and its address for clients, for a second client of single sign-on, and for the patience.
+/// It also has the keys `tuning` and `backups_needed` of a spec.
 pub const SITES: u32 = 14;
 /// The format version in which the operator can overrule the controller: pauses, members that differ, stopped members and host
 /// maintenance. It also has the keys for the server log and for balancers.

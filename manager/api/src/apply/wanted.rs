@@ -56,6 +56,8 @@ pub(crate) fn wanted(mut asked: ClusterSpec, held: Option<&ClusterRecord>) -> Re
     }
     let major =
         asked.postgres.filter(|major| *major != held.postgres_major).map(|_| ("postgres", json!(held.postgres_major)));
+    // pgstead chose the tuning when it created the cluster from a file without that key.
+    asked.tuning = asked.tuning.or(held.spec.tuning);
     let asked = ClusterSpec { postgres: held.spec.postgres, memory_default: held.spec.memory_default, ..asked };
     let fixed = asked.changed_keys(&held.spec).into_iter().find(|key| key.may_change == MayChange::Never);
     let fixed = fixed.map(|key| (key.name, json!(held.spec)[key.name].clone()));

@@ -216,9 +216,9 @@ async fn list_statements(
 /// The reason and the command for a member that has not loaded the library. The command keeps the other libraries.
 fn how_to_load(spec: &ClusterSpec) -> (String, String) {
     let (name, libraries) = (&spec.name, spec.setting("shared_preload_libraries").unwrap_or_default().trim());
-    if libraries.contains(LIBRARY) {
+    if libraries.contains(LIBRARY) || spec.tuned().iter().any(|one| one.value == LIBRARY && !spec.overrides(one)) {
         return (
-            format!("{LIBRARY} is loaded at the member's next restart."),
+            format!("{LIBRARY} is loaded at the member's next restart, if its host or image has that library."),
             format!("pgstead cluster restart {name}"),
         );
     }

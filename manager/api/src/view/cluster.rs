@@ -7,6 +7,7 @@ use super::leadership::{HistoryView, Mode, Phase, nearest_released};
 use super::losses::{LossView, losses};
 use super::standby::{ImportedView, StandbyView};
 use super::sync_set::{RpoView, SyncSetView, count};
+use super::tuning::TunedView;
 use super::world::{cluster_named, cluster_ref, member_ref};
 use super::{ClusterRef, FindingView, ForcedView, MemberRef, MemberView, ScheduledView, SlotsView, World, finding};
 use crate::schema::ToSchema;
@@ -55,6 +56,9 @@ pub struct ClusterView {
     pub pause: Option<super::pause::PauseView>,
     #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
+    /// The Postgres settings that follow from the spec's `tuning`, with their reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tuned: Vec<TunedView>,
     /// The chosen size, if the spec has `autoscale`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaled: Option<ScaledView>,
@@ -195,6 +199,7 @@ impl ClusterView {
                 taken_at: forked.taken.to_string(),
             }),
             spec: crate::apply::secrets::hidden(cluster.spec.clone()),
+            tuned: TunedView::all_of(&cluster.spec),
             reads: world.record.spans_regions(cluster).then(|| cluster.reads()),
             scaled: (!cluster.spec.autoscale.is_off()).then(|| ScaledView::new(cluster)),
             ports: PortsView {

@@ -384,6 +384,9 @@ pub struct BackupPolicyArgs {
     /// Send WAL and backups to these repositories, such as near,far; or none
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub repository: Vec<String>,
+    /// Say false if the cluster needs no backups. That silences the finding no_backups [new clusters: true]
+    #[arg(long, value_name = "BOOL")]
+    pub backups_needed: Option<bool>,
     /// How often backups are taken and which are kept, such as "daily keep 14d, weekly keep 8w" or "daily at 02:00 keep 14d" (UTC). Units: min (or m), h, d, w, mo, y [new clusters: daily keep 14d]
     #[arg(long, value_name = "SCHEDULE")]
     pub backups: Option<BackupSchedule>,

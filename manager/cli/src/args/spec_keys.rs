@@ -41,6 +41,10 @@ pub struct SpecKeyArgs {
     /// A Postgres setting; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,
+    /// Let pgstead choose Postgres settings for this kind of disk: ssd, hdd, or off for none. `cluster show` lists them, and
+    /// --set wins [default: ssd for a new, empty cluster]
+    #[arg(long, value_name = "DISK", value_parser = tuning)]
+    pub tuning: Option<Tuning>,
     /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
     /// fails queries that need more [default: settings for a quarter of the hosts' remaining memory, and no limit]
     #[arg(long, value_name = "SIZE")]
@@ -141,6 +145,7 @@ impl SpecKeyArgs {
             durability: self.durability,
             cascade: self.cascade,
             settings: self.set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect(),
+            tuning: self.tuning,
             memory: self.memory,
             cpu: resources.cpu,
             cpu_limit: resources.cpu_limit,
@@ -166,6 +171,7 @@ impl SpecKeyArgs {
             storage_class: placement.storage_class.clone(),
             placement_weights: placement.placement_weights,
             repositories: backup.repositories(),
+            backups_needed: backup.backups_needed,
             backups: backup.backups.clone(),
             recovery_window: backup.recovery_window,
             drills: backup.drills,
@@ -208,6 +214,12 @@ fn cascade(text: &str) -> Result<Cascade, String> {
     let all = [Cascade::None, Cascade::Zone];
     let found = all.into_iter().find(|cascade| cascade.as_str() == text);
     found.ok_or_else(|| format!("expected one of {}", all.map(Cascade::as_str).join(", ")))
+}
+
+fn tuning(text: &str) -> Result<Tuning, String> {
+    let all = [Tuning::Ssd, Tuning::Hdd, Tuning::Off];
+    let found = all.into_iter().find(|tuning| tuning.as_str() == text);
+    found.ok_or_else(|| format!("expected one of {}", all.map(Tuning::as_str).join(", ")))
 }
 
 fn durability(text: &str) -> Result<Durability, String> {

@@ -30,11 +30,17 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
             if !(spec.backups.is_default() && spec.recovery_window.is_default()) {
                 super::removal::note_policy(&spec, screen)?;
             }
-            let done = format!(
+            let mut done = format!(
                 "cluster {0} serves; `pgstead cluster connection {0}` prints how to connect, and `pgstead psql {0}` \
                  opens a session",
                 spec.name
             );
+            if spec.lacks_backups() {
+                done += &format!(
+                    "\nIt has no backups until you run `pgstead cluster update {} --repository NAME`",
+                    spec.name
+                );
+            }
             finish(client, &accepted, args.wait, screen, &done).await
         }
         ClusterCommands::Fork(args) => {

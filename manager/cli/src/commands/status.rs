@@ -6,7 +6,7 @@ use crate::render;
 use crate::screen::Screen;
 use pgstead_api::Code;
 use pgstead_api::client::{Client, FindingQuery};
-use pgstead_types::Severity;
+use pgstead_types::{FindingCode, Severity};
 
 pub(super) async fn overview(client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let (nodes, clusters, edges) = (client.nodes().await?, client.clusters().await?, client.edges().await?);
@@ -17,7 +17,12 @@ pub(super) async fn overview(client: &Client, screen: &mut Screen<'_>) -> Result
         Err(error) if error.code() == Some(Code::NoSuchRoute) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    screen.show(&render::Status { nodes, edges, clusters, findings }, render::status)
+    // That finding is only an info, so the list above lacks it.
+    let code = FindingCode::NoBackups;
+    let query = FindingQuery { code: Some(code.as_str()), ..Default::default() };
+    let exposed = client.findings(query).await.map(|listed| listed.items).unwrap_or_default();
+    let without_backups = exposed.into_iter().filter_map(|finding| finding.cluster).collect();
+    screen.show(&render::Status { nodes, edges, clusters, findings, without_backups }, render::status)
 }
 
 pub(super) async fn findings(args: &FindingsArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {

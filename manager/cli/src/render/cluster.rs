@@ -4,7 +4,7 @@ use super::layout::{age, findings, keys_and_values, or_dash, pairs, size, table,
 use super::{leaders, slots};
 use pgstead_api::view::{
     Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, LossView, MemberObserved, MemberState,
-    MemberView, Mode, Phase, RpoState, WorkingView,
+    MemberView, Mode, Phase, RpoState, TunedView, WorkingView,
 };
 use pgstead_types::FindingCode;
 use pgstead_types::record::Standing;
@@ -147,6 +147,9 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if !view.backups.is_empty() {
         facts.push(("backup policy", view.spec.backups_in_words()));
     }
+    if view.spec.repositories.is_empty() {
+        facts.push(("backups", without_repository(&view.spec)));
+    }
     facts.extend(view.backups.iter().map(|one| ("backups", super::backups::protection(one, view.mode))));
     if let Some(held) = &view.slots {
         facts.push(("slots", slots::summary(held)));
@@ -181,6 +184,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         facts.push(("subscriptions", super::backups::no_subscription_workers(&view.name)));
     }
     facts.extend(view.spec.names_resource_keys().then(|| ("resources", view.spec.resources_in_words().join(", "))));
+    facts.push(("tuning", tuning(&view.spec)));
     facts.extend(memory(&view.spec).map(|text| ("memory", text)));
     if let Some(scheduled) = &view.scheduled {
         let to = scheduled.to.as_deref().unwrap_or("the closest standby");
@@ -224,6 +228,13 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if let Some(held) = view.slots.as_ref().filter(|held| held.slots.iter().any(|slot| slot.member.is_none())) {
         parts.push(slots::slots(held, width));
     }
+    if !view.tuned.is_empty() {
+        let row = |one: &TunedView| match view.spec.setting(&one.name).filter(|_| one.overridden) {
+            Some(own) => vec![one.name.clone(), own.to_string(), format!("Your setting replaces {}.", one.value)],
+            None => vec![one.name.clone(), one.value.clone(), one.reason.clone()],
+        };
+        parts.push(table(&["tuned setting", "value", "reason"], view.tuned.iter().map(row).collect(), width));
+    }
     if !view.history.is_empty() {
         // The latest few say how it came to be; the API has them all.
         let recent = view.history.iter().rev().take(5);
@@ -249,14 +260,31 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     parts.join("\n\n")
 }
 
+fn without_repository(spec: &ClusterSpec) -> String {
+    match (spec.archive_command(), spec.backups_needed) {
+        (Some(_), _) => "only by your own archive_command".to_string(),
+        (None, true) => format!("none; `pgstead cluster update {} --repository NAME` begins them", spec.name),
+        (None, false) => "none, and none are needed".to_string(),
+    }
+}
+
+fn tuning(spec: &ClusterSpec) -> String {
+    match spec.tuning {
+        Some(tuning) => tuning.as_str().to_string(),
+        None => format!("none; `pgstead cluster update {} --tuning ssd` adds it", spec.name),
+    }
+}
+
 /// The memory size, and the settings that are derived from it.
 fn memory(spec: &ClusterSpec) -> Option<String> {
     let size = spec.memory.or(spec.memory_default)?;
     let origin = if spec.memory.is_some() { "for each member" } else { "chosen by pgstead, and not a limit" };
+    let tuned = spec.tuned();
     let derived = spec
         .effective_settings()
         .into_iter()
-        .filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log") && name != "archive_mode");
+        .filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log") && name != "archive_mode")
+        .filter(|(name, _)| tuned.iter().all(|one| one.name != name));
     let derived: Vec<String> = derived.map(|(name, value)| format!("{name} = {value}")).collect();
     let derived = if derived.is_empty() { String::new() } else { format!("; derived: {}", derived.join(", ")) };
     Some(format!("{size}, {origin}{derived}"))

@@ -14,6 +14,8 @@ use serde::Serialize;
 
 /// Besides the nodes' findings, the overview shows this many. A lost host can cause one for each of its members.
 const OTHER_FINDINGS_MAX: usize = 10;
+/// The overview names this many clusters without backups, to keep that to one line.
+const CLUSTERS_NAMED_MAX: usize = 3;
 
 /// The overview: all nodes and all clusters.
 #[derive(Serialize)]
@@ -24,6 +26,9 @@ pub struct Status {
     pub clusters: Vec<ClusterSummary>,
     /// The errors and warnings of the whole deployment.
     pub findings: Vec<FindingView>,
+    /// The names of the clusters with the finding `no_backups`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub without_backups: Vec<String>,
 }
 
 pub fn status(status: &Status, width: u16) -> String {
@@ -40,6 +45,11 @@ pub fn status(status: &Status, width: u16) -> String {
     all.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     let mut parts =
         vec![head(status), nodes_and_edges(&status.nodes, &status.edges, width), clusters(&status.clusters, width)];
+    if !status.without_backups.is_empty() {
+        let (named, others) = status.without_backups.split_at(status.without_backups.len().min(CLUSTERS_NAMED_MAX));
+        let more = if others.is_empty() { "" } else { " and others" };
+        parts.push(format!("no backups of {}{more}; see `pgstead findings --code no_backups`", named.join(", ")));
+    }
     if !all.is_empty() {
         parts.push(format!("FINDINGS\n{}", findings_with_commands(&all, width)));
     }

@@ -104,6 +104,7 @@ fn the_overview() {
     let observed = troubled(&record);
     let world = world(&record, Some(&observed));
     let overview = Status {
+        without_backups: Vec::new(),
         findings: Vec::new(),
         edges: Vec::new(),
         nodes: record.nodes.values().map(|one| NodeView::new(&world, one)).collect(),

@@ -22,6 +22,7 @@ pub mod leader_lost;
 pub mod lease;
 pub mod link_status;
 pub(crate) mod losses;
+pub mod missing_backups;
 pub mod missing_software;
 pub(crate) mod needed_leader;
 pub mod node_roots;

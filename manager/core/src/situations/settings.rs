@@ -210,8 +210,13 @@ mod tests {
     /// Three members whose settings changed in the current revision, with each node's report about them.
     fn changed(said: [Option<SettingsSeen>; 3]) -> World {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
-            record.unproven =
-                Some(Unproven { before: Settings::new(), memory: None, revision: record.revision, environment: None });
+            record.unproven = Some(Unproven {
+                before: Settings::new(),
+                memory: None,
+                tuning: None,
+                revision: record.revision,
+                environment: None,
+            });
         });
         let revision = world.record.revision;
         ["a", "b", "c"].into_iter().zip(said).fold(world, |world, (name, settings)| {

@@ -37,7 +37,7 @@ impl NodeBackend {
 
     /// Creates an empty cluster. If another request has taken its room meanwhile, it is placed again.
     pub(crate) async fn create_where_it_fits(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
-        let mut placements = 1;
+        let (spec, mut placements) = (self.with_tuning(spec).await, 1);
         loop {
             let new = self.checked_cluster(spec.clone(), |record, spec| record.check_project(None, spec)).await?;
             let accepted = Accepted { operation: new.operation, cluster: new.id };

@@ -94,7 +94,7 @@ impl NodeBackend {
         let question = SettingsQuestion {
             major,
             member,
-            settings: spec.effective_settings(),
+            settings: spec.required_settings(),
             database: Some(spec.database.clone()),
             image: self.consensus.record().image_of(spec).cloned(),
         };

@@ -6,9 +6,9 @@ use super::node_backend::NodeBackend;
 use super::settings_change::refuse_apply_delay;
 use pgstead_api::backend::{Rejected, RuntimeConsent};
 use pgstead_core::{PlacementRequest, place};
-use pgstead_types::record::{ClusterChange, ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE};
+use pgstead_types::record::{ClusterChange, ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE, SITES};
 use pgstead_types::settings::RestartWhen;
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, Tuning};
 use pgstead_types::{ClusterId, NodeId, OperationId};
 use std::collections::BTreeSet;
 
@@ -27,6 +27,12 @@ impl<'a> UpdateAsked<'a> {
 }
 
 impl NodeBackend {
+    /// Chooses the tuning of an empty cluster whose spec names none. It gets none while a host runs an older build.
+    pub(crate) async fn with_tuning(&self, spec: ClusterSpec) -> ClusterSpec {
+        let chosen = self.ensure_format(SITES, "").await.is_ok().then_some(Tuning::Ssd);
+        ClusterSpec { tuning: spec.tuning.or(chosen), ..spec }
+    }
+
     /// Places an empty cluster and tests its settings. `check_project` decides whether its project admits it.
     pub(crate) async fn checked_cluster(
         &self,
@@ -120,7 +126,7 @@ impl NodeBackend {
         consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected> {
         let Some(cluster) = cluster else {
-            self.checked_cluster(spec.clone(), |_, _| Ok(())).await?;
+            self.checked_cluster(self.with_tuning(spec.clone()).await, |_, _| Ok(())).await?;
             return Ok(BTreeSet::new());
         };
         let checked = self.checked_update(cluster, UpdateAsked::dry(spec, consent), |backend, held, spec| {

@@ -23,6 +23,7 @@ mod shared_task_state;
 mod shortcuts;
 mod slots;
 mod spec_copy;
+mod standby_access;
 mod state;
 pub mod status;
 mod supervise;

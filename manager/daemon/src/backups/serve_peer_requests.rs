@@ -24,6 +24,7 @@ pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
             to_vec(&blocking(move || Repository::check_access(&repository).map(drop)).await?)
         }
         Call::Check(repository) => {
+            backups.standby_access.test_now(&repository.name);
             open_in_time(&repository).await?;
             to_vec(&blocking(move || Repository::check(&repository)).await?)
         }

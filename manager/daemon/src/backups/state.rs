@@ -6,6 +6,7 @@ use super::peer_requests::{Copied, Nodes};
 use super::restoring::Restores;
 use super::resumed_copy::{Failures, OpenBackups};
 use super::shared_task_state::Keeper;
+use super::standby_access::StandbyAccess;
 use crate::member_state::instances::Instances;
 use anyhow::Context;
 use pgstead_api::view::ArchiveView;
@@ -44,6 +45,7 @@ pub struct Backups {
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
     /// A finding for each member and repository whose last WAL or delta cannot be sent.
     pub(super) handover_findings: watch::Sender<BTreeMap<(MemberId, String), Finding>>,
+    pub(super) standby_access: StandbyAccess,
     pub(super) instances: Instances,
     /// The running keepers, by cluster and repository name.
     pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
@@ -65,6 +67,7 @@ impl Backups {
             search_turns: Arc::new(tokio::sync::Semaphore::new(SEARCHES_MAX)),
             slot_findings: watch::Sender::default(),
             handover_findings: watch::Sender::default(),
+            standby_access: StandbyAccess::default(),
             instances,
             keepers: watch::Sender::default(),
             copies: Arc::new(Jobs::new()),

@@ -21,6 +21,7 @@ pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
         .collect();
     findings.extend(backups.slot_findings.borrow().values().cloned());
     findings.extend(backups.handover_findings.borrow().values().cloned());
+    findings.extend(backups.standby_access.findings(&backups.nodes.consensus.record(), backups.nodes.consensus.node()));
     let backups_ended = backups.nodes.ended.unrecorded(&backups.nodes.consensus.record());
     BackupsSeen { archives, backups_ended, ..backups.restores.report(findings) }
 }

@@ -34,6 +34,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         slots = ensure_slot_tasks(&backups, &record, &members, slots);
         backups.slot_findings.send_modify(|all| all.retain(|id, _| members.iter().any(|(_, member)| member.id == *id)));
         ensure_keepers(&backups, &record, &members);
+        backups.standby_access.ensure_testers(&record, backups.nodes.consensus.node());
         handovers = handover::ensure_tasks(&backups, &record, handovers);
         backups.copies.forget_idle(ORPHANED_AFTER);
         backups.fills.forget_idle(ORPHANED_AFTER);
@@ -44,6 +45,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         }
     }
     backups.keepers.send_replace(BTreeMap::new());
+    backups.standby_access.stop();
 }
 
 fn ensure_slot_tasks(

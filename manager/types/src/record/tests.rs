@@ -458,6 +458,7 @@ fn a_member_is_not_held_to_less_memory_than_it_runs_with() {
         let mut cluster = world().clusters[&APP].clone();
         cluster.spec.memory = asked.map(of);
         cluster.unproven = before.map(|memory| Unproven {
+            tuning: None,
             environment: None,
             before: Default::default(),
             memory: memory.map(of),
@@ -470,4 +471,27 @@ fn a_member_is_not_held_to_less_memory_than_it_runs_with() {
     assert_eq!(limit(Some("8GB"), Some(Some("2GB"))), "8GB".parse().ok());
     assert_eq!(limit(Some("2GB"), Some(None)), None);
     assert_eq!(limit(None, Some(Some("2GB"))), None);
+}
+
+#[test]
+fn a_change_of_the_tuning_is_reverted_like_a_setting() {
+    let mut record = confirmed();
+    let before = record.clusters[&APP].spec.clone();
+    let spec = Box::new(ClusterSpec { tuning: Some(crate::spec::Tuning::Ssd), ..before.clone() });
+    let (operation, passwords) = (OperationId::from_u128(81), Default::default());
+    let asked = ClusterChange::ChangeSettings {
+        operation,
+        spec,
+        added: None,
+        consumer_password: None,
+        restart: None,
+        passwords,
+    };
+    change(&mut record, asked).unwrap();
+    let cluster = &record.clusters[&APP];
+    assert!(cluster.spec.is_tuned());
+    assert_eq!(cluster.unproven.as_ref().unwrap().effective(&cluster.spec), before.effective_settings());
+    let member = *cluster.members.keys().next().unwrap();
+    change(&mut record, ClusterChange::RevertSettings { member, why: "no memory".into() }).unwrap();
+    assert_eq!(record.clusters[&APP].spec, before);
 }

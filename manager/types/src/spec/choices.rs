@@ -1,4 +1,4 @@
-//! The spec's options with a fixed set of values: `durability`, `on_leader_crash` and `cascade`.
+//! The spec's options with a fixed set of values: `durability`, `on_leader_crash`, `cascade` and `tuning`.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -46,6 +46,26 @@ pub enum OnLeaderCrash {
 impl OnLeaderCrash {
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+/// The list of Postgres settings that pgstead chooses for a cluster. See [`super::tuning`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Tuning {
+    Ssd,
+    /// Leaves out the settings that assume fast scattered reads.
+    Hdd,
+    Off,
+}
+
+impl Tuning {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Tuning::Ssd => "ssd",
+            Tuning::Hdd => "hdd",
+            Tuning::Off => "off",
+        }
     }
 }
 

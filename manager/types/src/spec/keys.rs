@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 // The types of the table. Whoever expands it imports everything in this module.
-pub use super::choices::{Cascade, Durability, OnLeaderCrash};
+pub use super::choices::{Cascade, Durability, OnLeaderCrash, Tuning};
 pub use super::clients::ClientRules;
 pub use super::gateway::GatewaySpec;
 pub use super::host_rules::HostRules;
@@ -137,6 +137,13 @@ macro_rules! spec_keys { ($make:ident) => { $make! {
     /// Postgres settings, except those that the cluster's safety depends on.
     #[serde(default)]
     settings: BTreeMap<String, String>, WithSettings;
+    /// The Postgres settings that pgstead chooses: those for an `ssd`, those for an `hdd`, or `off` for none. A new, empty cluster gets
+    /// `ssd` if the key is absent. Any other cluster then keeps what it has. The spec's own `settings` win.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    tuning: Option<Tuning>, WithSettings since SITES =>
+        /// `ssd`, `hdd` or `off`. The members load or unload `pg_stat_statements` when they restart.
+        plain Tuning as String;
     /// CPUs that each member reserves on its node, such as `2` or `0.5`, with up to three decimals. With it, a node that lacks the CPUs
     /// or the memory is refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,6 +241,12 @@ macro_rules! spec_keys { ($make:ident) => { $make! {
     repositories: BTreeSet<String>, Always since BACKUPS =>
         /// The names of all the cluster's repositories. An empty list turns backups off.
         plain BTreeSet<String>;
+    /// `false` says that the cluster needs no backups, and silences the finding `no_backups`. It stops no backups.
+    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    #[schema(default = true)]
+    backups_needed: bool = true, Always since SITES =>
+        /// `false` silences the finding `no_backups`.
+        plain bool;
     /// How often backups are taken and which are kept, by age or count: such as `daily keep 14d, weekly keep 8`.
     /// `daily at 02:00` and `weekly on sunday at 02:00` fix the time, in UTC.
     #[serde(default, skip_serializing_if = "BackupSchedule::is_default")]
@@ -527,6 +540,8 @@ mod tests {
             (r#""sleep_after":"1h""#, formats::FLEET, true),
             (r#""backups":"daily at 02:00 keep 7""#, formats::OPERATOR, false),
             (r#""roles":{"etl":{"revoke_removed":true}}"#, formats::OPERATOR, false),
+            (r#""tuning":"ssd""#, formats::SITES, false),
+            (r#""backups_needed":false"#, formats::SITES, false),
             (r#""image":"gis""#, formats::RUNTIMES, false),
         ] {
             let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app",{keys}}}"#)).unwrap();

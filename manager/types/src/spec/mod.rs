@@ -25,6 +25,7 @@ mod resources;
 mod runtime;
 mod spread;
 pub mod tls;
+pub mod tuning;
 
 use crate::backups::REPOSITORIES_MAX;
 use crate::position::Bytes;
@@ -38,7 +39,7 @@ use owned_settings::{FEEDBACK, check_setting};
 use std::collections::BTreeMap;
 
 pub use crate::spec_values::members_in::{MembersIn, members_in_as_text, members_of, parse_members_in};
-pub use choices::{Cascade, Durability, OnLeaderCrash};
+pub use choices::{Cascade, Durability, OnLeaderCrash, Tuning};
 pub use error::SpecError;
 pub use host_rules::{HostRule, HostRules, LABEL_PREFIX, host_rule_keys, set_host_rule};
 pub use keys::ClusterSpec;
@@ -76,6 +77,11 @@ impl ClusterSpec {
             && self.backups.is_default()
             && self.recovery_window.is_default()
             && self.drills.is_default())
+    }
+
+    /// Whether the cluster needs backups, and has neither a repository nor an archive of its own.
+    pub fn lacks_backups(&self) -> bool {
+        self.backups_needed && self.repositories.is_empty() && self.archive_command().is_none()
     }
 
     /// The limits that gateways apply, for the roles that have some.
@@ -120,9 +126,11 @@ impl ClusterSpec {
         }
     }
 
-    /// The settings that members run with: those of the spec, and those that follow from its memory, its `[log]` and its `archive_command`.
+    /// The settings that members run with: those of the spec, and those that follow from its memory, its tuning, its `[log]` and its
+    /// `archive_command`.
     pub fn effective_settings(&self) -> Settings {
         let mut settings = self.settings_with_memory();
+        self.tune(&mut settings);
         settings.extend(self.log.settings());
         settings.extend(self.archive_command().map(|_| ("archive_mode".to_string(), "on".to_string())));
         settings
@@ -149,18 +157,20 @@ impl ClusterSpec {
         named.map(|(_, value)| value.as_str())
     }
 
+    /// The spec's value of a setting that Postgres counts in MB.
+    fn size_of_setting(&self, name: &str) -> Option<Bytes> {
+        let text = self.setting(name)?.trim();
+        let bare = || text.parse().ok().map(|mib: u64| Bytes(mib.saturating_mul(1 << 20)));
+        crate::spec_values::size::parse(text).or_else(bare)
+    }
+
     /// The most WAL that a member may retain: twice `max_wal_size`, plus `wal_keep_size`, plus a fixed slot budget.
     /// An invalid value counts as Postgres' default.
     fn wal_size_max(&self) -> Bytes {
-        let bare = |text: &str| text.parse().ok().map(|mib: u64| Bytes(mib.saturating_mul(1 << 20)));
-        let size = |name| {
-            let asked = self.setting(name).map(str::trim);
-            asked.and_then(|text| crate::spec_values::size::parse(text).or_else(|| bare(text)))
-        };
         let derived =
             self.effective_settings().get("max_wal_size").and_then(|text| crate::spec_values::size::parse(text));
-        let between = size("max_wal_size").or(derived).unwrap_or(MAX_WAL_SIZE).0.saturating_mul(2);
-        let kept = size("wal_keep_size").unwrap_or_default().0;
+        let between = self.size_of_setting("max_wal_size").or(derived).unwrap_or(MAX_WAL_SIZE).0.saturating_mul(2);
+        let kept = self.size_of_setting("wal_keep_size").unwrap_or_default().0;
         let of_slots = match self.slot_wal_budget {
             WalBudget::Fixed(budget) => budget.0,
             WalBudget::Auto => 0,

@@ -28,7 +28,7 @@ pub enum BadSize {
 }
 
 /// Parses a size and rounds it down to whole MB, without checking its range. A number without a unit is refused as ambiguous.
-pub(crate) fn parse(text: &str) -> Option<Bytes> {
+pub fn parse(text: &str) -> Option<Bytes> {
     let text = text.trim();
     let (count, unit) = text.split_at(text.find(|letter: char| letter != '.' && !letter.is_ascii_digit())?);
     let unit = bytes_of(unit.trim_start())?;

@@ -6,6 +6,7 @@ pub mod certificate_check;
 pub mod client_lines;
 mod client_lines_check;
 mod ldap_client;
+pub mod optional_features;
 pub mod pg_hba;
 pub mod postgresql_conf;
 pub mod reload;

@@ -3,7 +3,7 @@
 //! The configuration files are in the run directory, outside the volume. So a full volume cannot block a promise, and a copy of another
 //! member's data directory never brings that member's configuration along.
 
-use super::{archive_script, reserved_connections, sync_standby_names};
+use super::{archive_script, optional_features, reserved_connections, sync_standby_names};
 use crate::instance::InstanceConfig;
 use crate::instance::handle::applied_config::{Applied, Follow};
 use pgstead_types::lease::SILENCE_MS_DEFAULT;
@@ -141,8 +141,11 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     if config.forked {
         set("max_logical_replication_workers", "0");
     }
-    for (name, value) in config.settings.iter().filter(|(name, _)| !archive::is_command(name)) {
-        set(name, value);
+    let lacks_lz4 = applied.lz4_test.as_ref().is_some_and(|test| test.is_missing);
+    for (name, value) in
+        optional_features::loadable_settings(config).iter().filter(|(name, _)| !archive::is_command(name))
+    {
+        set(name, if lacks_lz4 && optional_features::is_lz4(name, value) { "off" } else { value });
     }
     if applied.workers_held && applied.leads {
         // The launcher waits this long between two starts of a worker. It is about the highest possible value.

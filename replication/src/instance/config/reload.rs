@@ -3,15 +3,16 @@
 use super::alter_system::Server;
 use super::certificate_check::check_shown_certificate;
 use super::postgresql_conf::{conf_path, render_conf};
-use super::{archive_script, ldap_client, pg_hba};
+use super::{archive_script, ldap_client, optional_features, pg_hba};
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::was_promoted;
 use crate::instance::disk::slot_copies_file::may_have_copies;
-use crate::instance::handle::applied_config::{Applied, DynamicConfig, SettingsAndTls};
+use crate::instance::handle::applied_config::{Applied, DynamicConfig, Lz4Test, SettingsAndTls};
 use crate::instance::handle::client_rules_state::ClientRulesState;
 use crate::instance::{Instance, InstanceError};
+use crate::postgres_programs::Program;
 use crate::slowness::stretch;
 use crate::tablespaces;
 use pgstead_types::Tick;
@@ -69,6 +70,18 @@ impl Instance {
         .await
     }
 
+    /// Tests each installation once, and only before a start. A reload must not wait for a program.
+    async fn test_lz4(&self) {
+        let config = self.config();
+        let (programs, applied) = (config.programs(), || self.applied.lock().unwrap_or_else(PoisonError::into_inner));
+        let program = programs.file_of(Program::Postgres);
+        let is_known = applied().lz4_test.as_ref().is_some_and(|test| test.program == program);
+        if !is_known && config.settings.iter().any(|(name, value)| optional_features::is_lz4(name, value)) {
+            let is_missing = optional_features::lacks_lz4(&programs).await;
+            applied().lz4_test = Some(Lz4Test { program, is_missing });
+        }
+    }
+
     /// Saves the `wanted` configuration in `applied.json` and writes the configuration files, without reloading Postgres. Pass
     /// `forget_seen` if Postgres is stopped, to forget which configuration was last verified to be in effect.
     pub(crate) async fn write_config(
@@ -79,6 +92,9 @@ impl Instance {
         let config = self.config();
         // Settings from `ALTER SYSTEM` would override `postgresql.conf`.
         self.remove_overrides(if forget_seen { Server::Stopped } else { Server::Running }).await?;
+        if forget_seen {
+            self.test_lz4().await;
+        }
         let (may_have_copies, leads) = (may_have_copies(&self.config()), was_promoted(&self.config()));
         let applied = {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);

@@ -3,6 +3,7 @@
 
 use super::checksums::{enable_without_sync, set_checksums};
 use crate::atomic_files::{self, Survives};
+use crate::instance::config::optional_features::loadable_settings;
 use crate::instance::config::postgresql_conf::quoted;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::control_data::ControlData;
@@ -63,6 +64,7 @@ pub(crate) async fn adopt_foreign_copy(config: &InstanceConfig, copied: Copied) 
 /// `pg_checksums` needs a clean shutdown. This Postgres admits no client, writes no WAL, and exits at the end of the backup.
 async fn replay_to_consistency(config: &InstanceConfig, control: &ControlData) -> Result<(), InstanceError> {
     let (run_dir, wal_size) = (config.run_dir.to_string_lossy(), format!("{}MB", (64 * control.segment_bytes) >> 20));
+    let settings = loadable_settings(config);
     let fixed = [
         ("listen_addresses", ""),
         ("unix_socket_directories", &run_dir),
@@ -79,7 +81,7 @@ async fn replay_to_consistency(config: &InstanceConfig, control: &ControlData) -
         ("min_wal_size", &wal_size),
         ("max_wal_size", &wal_size),
         // A library may bring its own kind of WAL record.
-        ("shared_preload_libraries", config.settings.get("shared_preload_libraries").map_or("", String::as_str)),
+        ("shared_preload_libraries", settings.get("shared_preload_libraries").map_or("", String::as_str)),
         ("max_replication_slots", "64"),
     ];
     let floors = control.floors.iter().map(|(name, value)| format!("{name} = {value}\n"));

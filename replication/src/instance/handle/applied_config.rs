@@ -144,6 +144,8 @@ pub struct Applied {
     /// True if this Postgres had been promoted when the configuration files were last written.
     #[serde(default)]
     pub leads: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lz4_test: Option<Lz4Test>,
     /// True while a standby creates WAL segments without zeroing them. See `wal::sparse_segments`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sparse_segments: bool,
@@ -165,6 +167,13 @@ pub struct Applied {
     pub overrides: Option<Overrides>,
     #[serde(default, skip_serializing_if = "ClientRulesState::is_default")]
     pub clients: ClientRulesState,
+}
+
+/// The result of the last test whether Postgres can compress WAL with LZ4.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Lz4Test {
+    pub program: std::path::PathBuf,
+    pub is_missing: bool,
 }
 
 /// The spec's settings and the server certificates, which reach Postgres with the same reload as [`DynamicConfig`]. The private key is
@@ -214,6 +223,7 @@ impl Applied {
             consumers_wait: false,
             slots_settled: false,
             leads: false,
+            lz4_test: None,
             sparse_segments: false,
             retries_slowly: false,
             starved: None,
@@ -239,6 +249,7 @@ impl Applied {
             consumers_wait: false,
             slots_settled: false,
             leads: false,
+            lz4_test: None,
             sparse_segments: false,
             retries_slowly: false,
             starved: None,

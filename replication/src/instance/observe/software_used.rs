@@ -4,6 +4,7 @@ use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, Sql};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Epoch;
 use pgstead_types::software::{NAMES_MAX, PRELOADING, SoftwareUsed, library_key, library_names, locale_key};
+use pgstead_types::spec::tuning::STATEMENTS_LIBRARY;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -16,7 +17,8 @@ const DATABASES_MAX: usize = 200;
 /// Lists one database's extensions, the shared libraries of its C functions, the locales of the libc collations that it uses, and
 /// the files of its own text search dictionaries.
 const IN_DATABASE: &str = "SELECT json_build_object(\
-    'extensions', (SELECT coalesce(json_object_agg(extname, extversion), '{}') FROM pg_extension), \
+    'extensions', (SELECT coalesce(json_object_agg(extname, extversion), '{}') FROM pg_extension \
+      WHERE (extname, extnamespace::regnamespace::text) <> ('pg_stat_statements', 'pgstead')), \
     'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]) FROM pg_collation WHERE collprovider = 'c' AND oid IN \
       (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass \
        UNION SELECT attcollation FROM pg_attribute WHERE attcollation >= 10000)), \
@@ -26,7 +28,8 @@ const IN_DATABASE: &str = "SELECT json_build_object(\
       FROM pg_ts_dict d JOIN pg_ts_template t ON t.oid = dicttemplate, \
         regexp_matches(dictinitoption, '(dictfile|afffile|stopwords|synonyms|rules) = .([a-z0-9_]+)', 'g') option \
       WHERE d.oid >= 16384 AND tmplname IN ('simple', 'synonym', 'ispell', 'thesaurus', 'snowball', 'unaccent', 'xsyn_template')), \
-    'libraries', (SELECT coalesce(json_agg(DISTINCT probin), '[]') FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL))";
+    'libraries', (SELECT coalesce(json_agg(DISTINCT probin), '[]') FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL \
+      AND (probin, pronamespace::regnamespace::text) <> ('$libdir/pg_stat_statements', 'pgstead')))";
 
 /// A text that changes with each start, each reload, each slot's plugin, and the end of each transaction that has written.
 const MARK: &str = "SELECT concat_ws(' ', pg_postmaster_start_time(), pg_conf_load_time(), pg_current_snapshot(), \
@@ -66,6 +69,8 @@ impl Instance {
             let value = sql.value("ask for preloaded libraries", &text).await?;
             used.libraries.extend(value.iter().flat_map(|value| library_names(value)));
         }
+        // A member starts without this library if its host lacks it. A database that has the extension still needs it.
+        used.libraries.remove(STATEMENTS_LIBRARY);
         // Postgres loads these only at a login of one role, or when a slot is read.
         let late = format!(
             "SELECT substr(setting, strpos(setting, '=') + 1) FROM pg_db_role_setting, unnest(setconfig) setting \

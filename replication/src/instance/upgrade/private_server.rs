@@ -4,6 +4,7 @@
 use super::outcome::{Obstacle, UpgradeError};
 use super::session::{STEP_TIME_MAX, Session};
 use crate::atomic_files::{self, Survives};
+use crate::instance::config::optional_features::loadable_settings;
 use crate::instance::config::postgresql_conf::quoted;
 use crate::instance::config::settings_check::extract_error_text;
 use crate::instance::connection::local_sql::Sql;
@@ -56,7 +57,7 @@ pub(crate) async fn configure(config: &InstanceConfig, old: &ControlData) -> Res
     // Postgres does not start with room for fewer than two segments.
     set("min_wal_size", &format!("{}MB", (2 * old.segment_bytes) >> 20));
     set("max_wal_size", "2GB");
-    for (name, value) in &config.settings {
+    for (name, value) in &loadable_settings(config) {
         let name = name.to_ascii_lowercase();
         if FROM_SPEC.contains(&name.as_str()) || name.starts_with("max_") || name.contains('.') {
             set(&name, value);

@@ -64,6 +64,7 @@ mod switchover_and_restart;
 mod symlinks;
 mod sync_set;
 mod testbed;
+mod tuning;
 mod undelete;
 mod unknown_postgres;
 mod webhooks;

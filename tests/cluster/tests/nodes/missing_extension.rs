@@ -10,13 +10,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The files of the extension hstore in a copy of the Postgres installation.
-struct Package {
+pub struct Package {
     control: PathBuf,
-    library: PathBuf,
+    pub library: PathBuf,
 }
 
 /// Copies the Postgres installation into a directory. The copy works because Postgres finds its files relative to its programs.
-async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
+pub async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
     let bin = postgres_bin()?;
     let asked = run(&bin.join("pg_config"), &["--sharedir", "--pkglibdir"], &[]).await?.output()?;
     let mut places = asked.lines().map(PathBuf::from);

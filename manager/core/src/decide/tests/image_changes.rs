@@ -16,7 +16,7 @@ fn changing(of_c: Option<SettingsSeen>) -> World {
         let previous =
             PreviousEnvironment { environment: Default::default(), egress: Default::default(), operation: OPERATION };
         let (before, revision) = (Default::default(), record.revision);
-        record.unproven = Some(Unproven { before, memory: None, revision, environment: Some(previous) });
+        record.unproven = Some(Unproven { before, memory: None, tuning: None, revision, environment: Some(previous) });
     });
     let revision = world.record.revision;
     [("a", seen(true, None)), ("b", seen(false, None)), ("c", of_c)].into_iter().fold(

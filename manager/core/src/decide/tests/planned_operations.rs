@@ -141,8 +141,13 @@ fn a_single_member_restarts_by_an_epoch_of_its_own() {
 /// A restart after `max_connections` has changed. `higher` says whether the leader reports a higher value than the spec's.
 fn restarts_for_connections(higher: Option<bool>, remaining: &[&str]) -> World {
     let world = three().restart(remaining, None).recorded(|record| {
-        record.unproven =
-            Some(Unproven { before: Settings::new(), memory: None, revision: record.revision, environment: None });
+        record.unproven = Some(Unproven {
+            before: Settings::new(),
+            memory: None,
+            tuning: None,
+            revision: record.revision,
+            environment: None,
+        });
     });
     let revision = world.record.revision;
     let of = |is_so: bool| is_so.then(|| "max_connections".to_string()).into_iter().collect();
@@ -249,7 +254,8 @@ fn a_change_of_settings_waits_for_a_node_that_is_only_late() {
     let changed = || {
         let world = three().recorded(|record| {
             record.updating = Some(OPERATION);
-            record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: 0, environment: None });
+            record.unproven =
+                Some(Unproven { before: Settings::new(), memory: None, tuning: None, revision: 0, environment: None });
         });
         let loaded =
             SettingsSeen { loaded: true, waiting: ["shared_buffers".to_string()].into(), ..SettingsSeen::default() };

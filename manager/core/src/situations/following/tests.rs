@@ -99,7 +99,8 @@ fn a_new_image_reaches_the_head_only_after_a_standby_streams_with_it() {
                 operation: OPERATION,
             };
             let (before, revision) = (Default::default(), record.revision);
-            record.unproven = Some(Unproven { before, memory: None, revision, environment: Some(previous) });
+            record.unproven =
+                Some(Unproven { before, memory: None, tuning: None, revision, environment: Some(previous) });
         });
         world.report("c", |report| report.settings = Some(SettingsSeen { loaded: true, ..SettingsSeen::default() }))
     };

@@ -17,7 +17,8 @@ use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
 use pgstead_types::slots::{SlotsSeen, WalBudget};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Bytes, Finding, Incarnation, Lsn, MemberId, Tick};
+use pgstead_types::spec::tuning::WAL_SIZE;
+use pgstead_types::{Bytes, Finding, Incarnation, Lsn, MemberId, Tick, size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,8 @@ const BUDGET_INITIAL: Bytes = Bytes(4 << 30);
 /// The WAL budget of slots is lowered only after free space has been low for this long. Otherwise a large sort or a temporary copy could
 /// invalidate a slot permanently.
 const LOWER_AFTER: Duration = Duration::from_secs(600);
+/// Postgres' own `max_wal_size`. A lack of space does not lower a tuned value below it.
+const WAL_SIZE_USUAL: Bytes = Bytes(1 << 30);
 /// With less free space than this, the WAL budget of slots is lowered at once.
 const FREE_SPACE_LOW: Bytes = Bytes(1 << 30);
 
@@ -97,6 +100,13 @@ impl SlotWatch {
         };
         if spec.setting(SETTING).is_none() {
             settings.insert(SETTING.to_string(), WalBudget::Fixed(budget).to_string());
+        }
+        if spec.is_tuned() && spec.setting(WAL_SIZE).is_none() {
+            // The spec may not know the volume's size, and never knows its free space.
+            let most = Bytes(self.budget_applied.0 / 2).max(WAL_SIZE_USUAL);
+            for tuned in settings.get_mut(WAL_SIZE).into_iter().filter(|tuned| size::parse(tuned) > Some(most)) {
+                *tuned = format!("{}MB", most.0 >> 20);
+            }
         }
         settings
     }
@@ -353,6 +363,16 @@ mod tests {
         spec.slot_wal_budget = WalBudget::Auto;
         spec.settings.insert("MAX_slot_wal_keep_size".into(), "-1".into());
         assert!(!watch.settings_of(&spec).contains_key(SETTING));
+    }
+
+    #[test]
+    fn little_space_lowers_a_tuned_wal_size_but_not_the_specs_own() {
+        let mut spec = ClusterSpec { tuning: Some(pgstead_types::spec::Tuning::Ssd), ..ClusterSpec::named("app") };
+        for (budget_mib, size) in [(64 << 10, "4096MB"), (4 << 10, "2048MB"), (256, "1024MB")] {
+            assert_eq!(SlotWatch::of(Bytes(budget_mib << 20)).settings_of(&spec)[WAL_SIZE], size);
+        }
+        spec.settings.insert(WAL_SIZE.into(), "16GB".into());
+        assert_eq!(SlotWatch::of(Bytes(256 << 20)).settings_of(&spec)[WAL_SIZE], "16GB");
     }
 
     #[test]

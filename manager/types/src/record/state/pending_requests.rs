@@ -125,6 +125,9 @@ pub struct Unproven {
     /// The spec's memory size before the change of settings. It is restored with the old settings if a member fails to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemorySize>,
+    /// The spec's tuning before the change, which is restored in the same way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tuning: Option<crate::spec::Tuning>,
     /// The cluster revision that recorded the new settings. A member's report from an older revision cannot show that they work.
     pub revision: u64,
     /// Set if the runtime or the image has changed too.
@@ -144,7 +147,12 @@ pub struct PreviousEnvironment {
 impl Unproven {
     /// The Postgres settings that members ran with before the spec was changed, including those derived from the memory size.
     pub fn effective(&self, spec: &ClusterSpec) -> Settings {
-        ClusterSpec { settings: self.before.clone(), memory: self.memory, ..spec.clone() }.effective_settings()
+        self.former(spec).effective_settings()
+    }
+
+    /// The spec as it was before the change of settings.
+    pub fn former(&self, spec: &ClusterSpec) -> ClusterSpec {
+        ClusterSpec { settings: self.before.clone(), memory: self.memory, tuning: self.tuning, ..spec.clone() }
     }
 }
 

@@ -32,7 +32,9 @@ impl ClusterRecord {
     fn await_proof(&mut self, proven: ProvenRules) {
         self.differing.before.get_or_insert(proven);
         let (before, memory, revision) = (self.spec.settings.clone(), self.spec.memory, self.revision + 1);
-        self.unproven.get_or_insert(Unproven { before, memory, revision, environment: None }).revision = revision;
+        self.unproven
+            .get_or_insert(Unproven { before, memory, tuning: self.spec.tuning, revision, environment: None })
+            .revision = revision;
     }
 
     /// Restores the rules' memory and settings. Who leads, acknowledges and serves reads stays as it was asked for.

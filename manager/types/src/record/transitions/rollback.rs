@@ -111,7 +111,12 @@ impl Record {
         of.check_no_followers()?;
         self.check_no_links(of.id)?;
         let copied = ClusterSpec { name: of.spec.name.clone(), snapshots: of.spec.snapshots, ..new.spec.clone() };
-        let copied = ClusterSpec { settings: of.spec.settings.clone(), memory: of.spec.memory, ..copied };
+        let copied = ClusterSpec {
+            settings: of.spec.settings.clone(),
+            memory: of.spec.memory,
+            tuning: of.spec.tuning,
+            ..copied
+        };
         if copied != of.spec || new.secrets != of.secrets {
             return Err(conflict(format!("cluster {} was changed meanwhile; try again", of.spec.name)));
         }

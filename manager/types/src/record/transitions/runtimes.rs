@@ -136,7 +136,13 @@ impl ClusterRecord {
         }
         outcome.event(EventKind::RuntimeChanged, format!("{} (was {environment})", self.spec.environment()));
         let (before, memory) = (self.spec.settings.clone(), self.spec.memory);
-        let unproven = self.unproven.get_or_insert(Unproven { before, memory, revision, environment: None });
+        let unproven = self.unproven.get_or_insert(Unproven {
+            before,
+            memory,
+            tuning: self.spec.tuning,
+            revision,
+            environment: None,
+        });
         unproven.revision = revision;
         unproven.environment.get_or_insert(previous).operation = operation;
     }

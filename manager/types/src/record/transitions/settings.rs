@@ -14,7 +14,7 @@ use crate::record::{MemberRecord, OperationKind, Record, Refusal};
 use crate::secret::Secret;
 use crate::settings::{RestartWhen, changed};
 use crate::spec::objects::Roles;
-use crate::spec::{ClusterSpec, host_rule_keys};
+use crate::spec::{ClusterSpec, Tuning, host_rule_keys};
 use crate::spec_values::memory::MemorySize;
 use std::collections::BTreeMap;
 
@@ -62,6 +62,7 @@ impl ClusterRecord {
         note_keys("hosts", &host_rule_keys(&hosts), &host_rule_keys(&spec.hosts), outcome);
         let before = std::mem::replace(&mut self.spec.settings, spec.settings.clone());
         let memory = std::mem::replace(&mut self.spec.memory, spec.memory);
+        let tuning = std::mem::replace(&mut self.spec.tuning, spec.tuning);
         let differences = changed(&before, &spec.settings);
         let window = std::mem::replace(&mut self.spec.maintenance_window, spec.maintenance_window.clone());
         let log = std::mem::replace(&mut self.spec.log, spec.log.clone());
@@ -72,6 +73,7 @@ impl ClusterRecord {
         let same_objects = (&objects.0, &objects.1) == (&spec.roles, &spec.databases);
         if differences.is_empty()
             && memory == self.spec.memory
+            && tuning == self.spec.tuning
             && window == self.spec.maintenance_window
             && log == self.spec.log
             && hosts == spec.hosts
@@ -124,9 +126,14 @@ impl ClusterRecord {
                 format!("memory = {} (was {})", said(self.spec.memory), said(memory)),
             );
         }
-        if before != self.spec.settings || memory != self.spec.memory {
+        if tuning != self.spec.tuning {
+            let [now, was] = [self.spec.tuning, tuning].map(|tuning| tuning.map_or("not set", Tuning::as_str));
+            outcome.event(EventKind::SettingsChanged, format!("tuning = {now} (was {was})"));
+        }
+        if before != self.spec.settings || memory != self.spec.memory || tuning != self.spec.tuning {
             let revision = self.revision + 1;
-            self.unproven.get_or_insert(Unproven { before, memory, revision, environment: None }).revision = revision;
+            self.unproven.get_or_insert(Unproven { before, memory, tuning, revision, environment: None }).revision =
+                revision;
         }
         match asked.restart {
             Some(RestartWhen::Now) => self.begin_restart(operation)?,
@@ -161,7 +168,7 @@ impl ClusterRecord {
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
         let unproven = self.unproven.as_ref().ok_or_else(|| conflict("every member runs with the current settings"))?;
-        let before = ClusterSpec { settings: unproven.before.clone(), memory: unproven.memory, ..self.spec.clone() };
+        let before = unproven.former(&self.spec);
         let before = before.with_rule(&self.differing.former(member).cloned().unwrap_or_default()).effective_settings();
         let names: Vec<String> =
             changed(&before, &self.settings_of(member)).iter().map(|one| one.name.to_string()).collect();
@@ -176,7 +183,7 @@ impl ClusterRecord {
     /// Restores the previous settings, and fails the operations that wait for the new ones.
     pub(super) fn go_back(&mut self, why: String, outcome: &mut Outcome) -> Result<(), Refusal> {
         if let Some(unproven) = self.unproven.take() {
-            (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
+            self.spec = unproven.former(&self.spec);
         }
         self.revert_host_rules();
         self.spec.align_autoscaled_memory();

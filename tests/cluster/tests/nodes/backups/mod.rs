@@ -9,6 +9,7 @@ mod disaster_recovery;
 mod finding_losses;
 mod loss_names;
 mod lost_pages;
+mod missing_backups;
 mod other_clouds;
 mod own_archive;
 mod random_histories;
