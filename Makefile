@@ -292,6 +292,12 @@ bench-regions: ## Measure three distant regions beside the same nodes without de
 
 MINUTES ?= 30
 
+.PHONY: bench-history
+bench-history: ## Measure the history's cost, the tuning's gain, and the findings in MINUTES of pgbench (PARTS=cost,idle,tuning,quiet for some)
+	@scripts/setup.sh build postgres
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MINUTES=$(MINUTES) $(BENCH) history
+
 .PHONY: bench-calm
 bench-calm: ## Count changes of leader that nobody needed, under more load than the machine has cores
 	@scripts/setup.sh build postgres

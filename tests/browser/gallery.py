@@ -12,7 +12,7 @@ from pathlib import Path
 from checks import LOOKS, Tab, chromium
 
 DEPLOYMENTS = ["1-3-healthy", "5-6-trouble", "5-6-no-quorum", "200-30-healthy", "200-30-trouble"]
-CLUSTER_PAGES = ["queries", "charts", "backups", "logs", "settings", "events", "connect", "databases"]
+CLUSTER_PAGES = ["queries", "why", "charts", "backups", "logs", "settings", "events", "connect", "databases"]
 FORMS = ["switchover", "restart", "backup", "restore", "drill"]
 PAGES = ["", "findings", "clusters", "hosts", "hosts/db1", "hosts/db1/drain", "backups", "events", "access"]
 FORMS += ["setting", "new-database", "new-role"]

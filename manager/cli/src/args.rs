@@ -66,7 +66,7 @@ pub use create::CreateArgs;
 pub use dns::DnsCommands;
 pub use findings::FindingsArgs;
 pub use follower::{DemoteArgs, FollowArgs, FollowerCommands};
-pub use history::{LogsArgs, SeriesArgs};
+pub use history::{LogsArgs, SeriesArgs, WhyArgs};
 pub use image::{AddImageArgs, ImageCommands};
 pub use import::{ImportArgs, PromoteArgs};
 pub use lines::NetworkArgs;
@@ -224,6 +224,8 @@ pub enum Commands {
     Logs(LogsArgs),
     /// Show a cluster's commits, sessions, lag and other figures over time
     Series(SeriesArgs),
+    /// Say why a cluster is or was slow, and what to do
+    Why(WhyArgs),
     /// Open psql on a cluster
     Psql(PsqlArgs),
 }

@@ -54,7 +54,7 @@ Example:
 const GROUPS: &[(&str, &str)] = &[
     ("Clusters", "cluster member database role extension psql pause resume"),
     ("Backups", "backup repository snapshot"),
-    ("Watching", "status findings console logs events queries top series operation webhook report"),
+    ("Watching", "status findings why console logs events queries top series operation webhook report"),
     ("Hosts", "init node token pool volume image patience"),
     ("Many clusters", "apply export project autoscale placement rebalance"),
     ("Network", "address dns shared-port ports balancer mesh network replay"),

@@ -227,6 +227,9 @@ methods! {
     Lasts software_used(epoch: val Epoch) -> Done<SoftwareUsed>;
     Asks top_statements() -> Done<StatementsSeen>;
     Asks statistics() -> Done<Statistics>;
+    Asks active_sessions() -> Done<ActiveSessions>;
+    Asks statement_counters(extension: val MissingExtension) -> Done<Option<Vec<StatementCounters>>>;
+    Asks statement_texts(keys: ref [StatementKey]) -> Done<Vec<StatementText>>;
     Lasts ages() -> Done<Ages>;
     Lasts user_databases() -> Done<Vec<String>>;
     Lasts catalog_page(database: ref str, after: val u32) -> Done<CatalogPage>;

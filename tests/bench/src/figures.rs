@@ -12,6 +12,18 @@ pub fn rounds_or(default: usize) -> anyhow::Result<usize> {
     }
 }
 
+/// The parts that `PARTS` names, or all of them.
+pub fn parts_of(known: &[&'static str]) -> anyhow::Result<Vec<&'static str>> {
+    let named = std::env::var("PARTS").unwrap_or_default();
+    let find = |name: &str| {
+        let part = known.iter().copied().find(|part| *part == name);
+        part.with_context(|| format!("PARTS names {name:?}; expected some of {}", known.join(",")))
+    };
+    let parts =
+        named.split([',', ' ']).filter(|name| !name.is_empty()).map(find).collect::<anyhow::Result<Vec<_>>>()?;
+    Ok(if parts.is_empty() { known.to_vec() } else { parts })
+}
+
 /// The binary under test, and then the one that `BESIDE` names.
 pub fn binaries() -> anyhow::Result<Vec<PathBuf>> {
     let mut binaries = vec![pgstead_binary()?];

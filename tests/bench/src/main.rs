@@ -5,6 +5,7 @@ mod console;
 mod failover;
 mod figures;
 mod gateway;
+mod history;
 mod idle_usage;
 mod logins;
 mod outage;
@@ -16,11 +17,12 @@ mod volumes;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 10] = [
+const BENCHMARKS: [(&str, Benchmark); 11] = [
     ("calm", calm::main),
     ("console", console::main),
     ("failover", failover::main),
     ("gateway", gateway::main),
+    ("history", history::main),
     ("logins", logins::main),
     ("regions", regions::main),
     ("runtimes", runtimes::main),

@@ -2,7 +2,7 @@
 
 use super::{Client, ClientError};
 use crate::percent::encode;
-use crate::view::{OldestSessionsView, SeriesView, ServerLogView};
+use crate::view::{DiagnosisView, OldestSessionsView, SeriesView, ServerLogView};
 use pgstead_types::WallTime;
 use std::time::Duration;
 
@@ -42,6 +42,19 @@ impl Client {
             ("member", query.member.map(str::to_string)),
         ];
         self.get(&path(cluster, "series", &parameters)).await
+    }
+
+    /// `member` and the times are as for a series.
+    pub async fn why(
+        &self,
+        cluster: &str,
+        member: Option<&str>,
+        since: Option<WallTime>,
+        until: Option<WallTime>,
+    ) -> Result<DiagnosisView, ClientError> {
+        let [since, until] = [since, until].map(|time| time.map(|time| time.to_string()));
+        self.get(&path(cluster, "why", &[("since", since), ("until", until), ("member", member.map(str::to_string))]))
+            .await
     }
 
     pub async fn logs(&self, cluster: &str, query: LogQuery<'_>) -> Result<ServerLogView, ClientError> {

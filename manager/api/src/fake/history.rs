@@ -6,7 +6,8 @@ use crate::backend::Backend;
 use crate::history::HistoryService;
 use crate::history::grid::Grid;
 use crate::history::messages::{
-    Answer, Holding, LINES_MAX, LogLine, LogPage, LogPart, MemberSeries, Question, SessionSample, Subject,
+    Answer, Holding, LINES_MAX, LogLine, LogPage, LogPart, MemberSeries, MemberWorkload, Question, SessionSample,
+    Subject,
 };
 use crate::view::SampledSessionView;
 use async_trait::async_trait;
@@ -92,6 +93,15 @@ fn invent_answer(mut held: Vec<Holding>, question: &Question) -> Answer {
         }
         Question::Log { member, part } => answer.log = has(member).then(|| log(*part)),
         Question::Sessions { member } => answer.sessions = has(member).then(sessions),
+        Question::Workload { members, leading, grid } => {
+            held.retain(|one| members.contains(&one.subject.member) && (!*leading || one.last_led.is_some()));
+            let workload = |one: &Holding| {
+                let times = grid.times().filter(|at| Some(*at) <= one.last_sample);
+                let steps = times.map(|at| super::workload::invent(at, grid.step_seconds)).collect();
+                MemberWorkload::new(one.subject.member, one.copy, steps)
+            };
+            answer.workloads = held.iter().map(workload).collect();
+        }
     }
     answer
 }

@@ -53,6 +53,7 @@ mod state;
 mod updates;
 mod usage;
 mod webhooks;
+mod workload;
 
 pub use fleet::{Fleet, FleetState};
 pub use listener::{Ca, acceptor, ca, serve};

@@ -1,8 +1,9 @@
 //! Makes one series from the answers of several nodes.
 
 use super::figures::Merge;
-use super::messages::MemberSeries;
-use pgstead_types::MemberId;
+use super::messages::{MemberSeries, MemberWorkload};
+use super::workload::Workload;
+use pgstead_types::{MemberId, WallTime};
 use std::collections::BTreeMap;
 
 /// The series at position `figure` of the answers. A copy only fills the gaps of its original. If two members led in one step, their
@@ -22,6 +23,27 @@ pub(crate) fn one_series(all: &[&MemberSeries], figure: usize, merge: Merge, ste
     (0..steps as usize).map(at).collect()
 }
 
+/// The steps in which sessions worked, oldest first, each with its statements' texts. A copy only fills the gaps of its original.
+pub(crate) fn workloads(mut all: Vec<MemberWorkload>) -> Vec<Workload> {
+    all.sort_by_key(|member| member.copy);
+    let mut by_time: BTreeMap<WallTime, BTreeMap<MemberId, Workload>> = BTreeMap::new();
+    for MemberWorkload { member, steps, .. } in all {
+        let mut texts = BTreeMap::new();
+        for mut step in steps {
+            for statement in &mut step.statements {
+                let text = texts.entry(statement.id).or_insert_with(String::new);
+                if statement.text.is_empty() {
+                    statement.text.clone_from(text);
+                } else {
+                    text.clone_from(&statement.text);
+                }
+            }
+            by_time.entry(step.at).or_default().entry(member).or_insert(step);
+        }
+    }
+    by_time.values().map(|members| Workload::sum(members.values())).collect()
+}
+
 /// A step for which no node has a value stays a gap.
 pub(crate) fn sum(all: &[&[Option<f64>]], steps: u32) -> Vec<Option<f64>> {
     let at = |step: usize| all.iter().filter_map(|values| *values.get(step)?).reduce(|sum, value| sum + value);
@@ -29,7 +51,7 @@ pub(crate) fn sum(all: &[&[Option<f64>]], steps: u32) -> Vec<Option<f64>> {
 }
 
 /// Keeps four digits of a fraction. The stored samples have no more.
-fn rounded(value: f64) -> f64 {
+pub(crate) fn rounded(value: f64) -> f64 {
     let digits = (3.0 - value.abs().log10().floor()).clamp(0.0, 6.0);
     let scale = 10_f64.powi(digits as i32);
     (value * scale).round() / scale
@@ -53,6 +75,19 @@ mod tests {
         let merged = one_series(&[&copy, &copy, &old, &new], 0, Merge::Mean, 5);
         assert_eq!(merged, [Some(1.0), Some(3.0), None, Some(0.0), None]);
         assert_eq!(sum(&[old.values[0].as_slice(), new.values[0].as_slice(), &[]], 3), [Some(1.0), Some(4.0), None]);
+    }
+
+    #[test]
+    fn a_workload_and_its_copies_count_once_and_every_step_gets_the_text() {
+        let steps = |times: &[i64]| {
+            let step = |at: &i64| Workload { at: WallTime(*at), ..crate::history::causes::tests::calm() };
+            MemberWorkload::new(MemberId::from_u128(1), times.len() > 2, times.iter().map(step).collect())
+        };
+        let (original, copy) = (steps(&[0, 10]), steps(&[0, 10, 20]));
+        assert!(copy.steps[2].statements[0].text.is_empty());
+        let merged = workloads(vec![copy.clone(), original, copy]);
+        assert_eq!(Vec::from_iter(merged.iter().map(|step| step.seconds)), [10.0; 3]);
+        assert!(merged.iter().all(|step| step.statements[0].text.starts_with("SELECT")));
     }
 
     #[test]

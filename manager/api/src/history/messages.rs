@@ -1,6 +1,7 @@
 //! The questions that nodes ask each other about their history files, and the answers.
 
 use super::grid::Grid;
+use super::workload::Workload;
 use crate::view::SampledSessionView;
 use pgstead_types::{ClusterId, MemberId, WallTime};
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,12 @@ pub enum Question {
     Sessions {
         member: MemberId,
     },
+    /// With `leading`, as for `Series`.
+    Workload {
+        members: Vec<MemberId>,
+        leading: bool,
+        grid: Grid,
+    },
 }
 
 /// The lines of a log to read.
@@ -60,6 +67,7 @@ pub struct Answer {
     pub total: Vec<Option<f64>>,
     pub log: Option<LogPage>,
     pub sessions: Option<SessionSample>,
+    pub workloads: Vec<MemberWorkload>,
 }
 
 /// The member that a node's files are about. The names outlive the record's.
@@ -90,6 +98,27 @@ pub struct MemberSeries {
     pub copy: bool,
     /// For each name in the question, a value for each step.
     pub values: Vec<Vec<Option<f64>>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MemberWorkload {
+    pub member: MemberId,
+    pub copy: bool,
+    /// The steps in which sessions worked, oldest first.
+    pub steps: Vec<Workload>,
+}
+
+impl MemberWorkload {
+    /// Keeps only the first of a statement's texts, which would otherwise be most of the answer.
+    pub fn new(member: MemberId, copy: bool, mut steps: Vec<Workload>) -> Self {
+        let mut sent = BTreeSet::new();
+        for statement in steps.iter_mut().flat_map(|step| &mut step.statements) {
+            if !statement.text.is_empty() && !sent.insert(statement.id) {
+                statement.text.clear();
+            }
+        }
+        Self { member, copy, steps }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

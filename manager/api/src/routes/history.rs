@@ -10,7 +10,7 @@ use crate::history::figures::{self, FIGURES, Figure};
 use crate::history::grid::{FINE_SECONDS, Grid};
 use crate::history::log_filter::LogFilter;
 use crate::history::merge;
-use crate::history::messages::{LINES_MAX, LogLine, LogPage, LogPart, MemberSeries, Question};
+use crate::history::messages::{LINES_MAX, LogLine, LogPage, LogPart, Question};
 use crate::problem::{Code, Problem};
 use crate::routing::route;
 use crate::schema::IntoParams;
@@ -32,11 +32,11 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 const OVERVIEW_CLUSTERS_MAX: usize = 50;
 const OVERVIEW_MS_MAX: i64 = 3_600_000;
 
-fn time(parameter: &str, text: &str, now: WallTime) -> Result<WallTime, Problem> {
+pub(super) fn time(parameter: &str, text: &str, now: WallTime) -> Result<WallTime, Problem> {
     parse_since(text, now).map_err(|why| Problem::new(Code::Malformed, format!("{parameter}: {why}")))
 }
 
-fn figure_named(name: &str) -> Result<Figure, Problem> {
+pub(super) fn figure_named(name: &str) -> Result<Figure, Problem> {
     figures::position(name).map(|position| FIGURES[position]).ok_or_else(|| {
         let (name, known) = (name.chars().take(80).collect::<String>(), FIGURES.map(|figure| figure.name).join(", "));
         Problem::new(Code::Invalid, format!("there is no series {name:?}; expected one of {known}"))
@@ -93,22 +93,12 @@ async fn series(
     let (figures, grid) = (params.figures()?, params.grid(WallTime::now())?);
     let mut search = Search::begin(&app, &caller, &asked).await?;
     let member = params.member.as_deref().map(|asked| search.member_named(asked)).transpose()?;
-    let members = match &member {
-        Some(member) => vec![member.id],
-        None => search.members().iter().map(|past| past.member.id).collect(),
-    };
-    let holders = search.holders_of(&members);
-    let names = figures.iter().map(|figure| figure.name.to_string()).collect();
-    let answers = search.ask(&holders, &Question::Series { members, leading: member.is_none(), names, grid }).await;
-    let all: Vec<&MemberSeries> = answers.values().flat_map(|answer| &answer.series).collect();
-    let view = |(position, figure): (usize, Figure)| {
-        figure_view(figure, merge::one_series(&all, position, figure.merge, grid.steps))
-    };
+    let values = search.series(member.as_ref(), &figures, grid).await;
     Ok(Json(SeriesView {
         member,
         from: grid.from.to_string(),
         step_seconds: grid.step_seconds,
-        series: figures.into_iter().enumerate().map(view).collect(),
+        series: values.into_iter().map(|(figure, values)| figure_view(figure, values)).collect(),
         members: search.members(),
         incomplete_nodes: search.incomplete_nodes(),
         deleted: search.is_deleted(),

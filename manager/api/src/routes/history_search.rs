@@ -3,7 +3,11 @@
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::find_cluster;
-use crate::history::messages::{Answer, Holding, Question};
+use crate::history::figures::Figure;
+use crate::history::grid::Grid;
+use crate::history::merge;
+use crate::history::messages::{Answer, Holding, MemberSeries, Question};
+use crate::history::workload::Workload;
 use crate::problem::{Code, Problem};
 use crate::view::{ClusterRef, MemberRef, PastMemberView};
 use pgstead_types::record::Record;
@@ -108,12 +112,42 @@ impl Search {
         found.ok_or_else(|| Problem::new(Code::NotFound, format!("cluster {} has no history", self.cluster.name)))
     }
 
-    pub fn holders_of(&self, members: &[MemberId]) -> Vec<NodeId> {
+    fn holders_of(&self, members: &[MemberId]) -> Vec<NodeId> {
         let holds = self.holdings.iter().filter(|(_, holding)| members.contains(&holding.subject.member));
         holds.map(|(node, _)| *node).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    pub async fn ask(&mut self, nodes: &[NodeId], question: &Question) -> BTreeMap<NodeId, Answer> {
+    /// The member, or all that may have led.
+    fn meant(&self, member: Option<&MemberRef>) -> Vec<MemberId> {
+        member.map_or_else(|| self.members().iter().map(|past| past.member.id).collect(), |member| vec![member.id])
+    }
+
+    /// The figures of a member, or of the leader of each moment.
+    pub async fn series(
+        &mut self,
+        member: Option<&MemberRef>,
+        figures: &[Figure],
+        grid: Grid,
+    ) -> Vec<(Figure, Vec<Option<f64>>)> {
+        let (members, names) = (self.meant(member), figures.iter().map(|figure| figure.name.to_string()).collect());
+        let holders = self.holders_of(&members);
+        let answers = self.ask(&holders, &Question::Series { members, leading: member.is_none(), names, grid }).await;
+        let all: Vec<&MemberSeries> = answers.values().flat_map(|answer| &answer.series).collect();
+        let values = |(position, figure): (usize, &Figure)| {
+            (*figure, merge::one_series(&all, position, figure.merge, grid.steps))
+        };
+        figures.iter().enumerate().map(values).collect()
+    }
+
+    /// The workload of a member, or of the leader of each moment.
+    pub async fn workload(&mut self, member: Option<&MemberRef>, grid: Grid) -> Vec<Workload> {
+        let members = self.meant(member);
+        let holders = self.holders_of(&members);
+        let answers = self.ask(&holders, &Question::Workload { members, leading: member.is_none(), grid }).await;
+        merge::workloads(answers.into_values().flat_map(|answer| answer.workloads).collect())
+    }
+
+    async fn ask(&mut self, nodes: &[NodeId], question: &Question) -> BTreeMap<NodeId, Answer> {
         let answers = self.app.history().ask(nodes, question).await;
         self.silent.extend(nodes.iter().filter(|node| !answers.contains_key(*node)));
         answers

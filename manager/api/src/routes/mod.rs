@@ -14,6 +14,7 @@ mod client_warnings;
 pub mod clients;
 pub mod clusters;
 pub mod connection;
+pub mod diagnosis;
 pub mod dns;
 pub mod edges;
 pub mod event_stream;
@@ -287,6 +288,7 @@ pub static ROUTES: &[Route] = &[
     history::SERIES.with(Viewer, History, Local, Free, Nothing),
     history::LOGS.with(Operator, History, Local, Free, Nothing),
     history::OLDEST_SESSIONS.with(Operator, History, Local, Free, Nothing),
+    diagnosis::WHY.with(Operator, History, Local, Free, Nothing),
     // Roles, databases and extensions.
     objects::LIST_ROLES.with(Viewer, Cluster, Controller, Leader, Nothing),
     objects::CREATE_ROLE.with(Owner, Cluster, Controller, Leader, Outside("create or alter role")),

@@ -12,6 +12,7 @@ pub(super) enum Read {
     Log,
     RunningQueries,
     TopStatements,
+    Workload,
 }
 
 pub(super) async fn note_read(app: &App, parts: &Parts, cluster: ClusterId, read: Read) {
@@ -19,6 +20,7 @@ pub(super) async fn note_read(app: &App, parts: &Parts, cluster: ClusterId, read
         Read::Log => (EventKind::LogRead, "the server log was read"),
         Read::RunningQueries => (EventKind::QueriesRead, "the running queries were read"),
         Read::TopStatements => (EventKind::QueriesRead, "the top statements were read"),
+        Read::Workload => (EventKind::QueriesRead, "the history of statements was read"),
     };
     let (at, by, cluster) = (WallTime::now(), requester(parts), Some(cluster));
     let event = DeferredEvent { at, kind, message: message.into(), cluster, by, exposes: None, action: None };

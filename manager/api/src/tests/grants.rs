@@ -131,7 +131,7 @@ async fn reads_of_logs_and_queries_leave_one_event_an_hour() {
     let (fake, api) = with_rights();
     let token = fake.add_token("ops", Role::Operator, Scope::Deployment, None);
     let poll = async || {
-        for resource in ["logs", "logs?member=app-2", "queries", "oldest-sessions", "statements", "series"] {
+        for resource in ["logs", "logs?member=app-2", "queries", "oldest-sessions", "statements", "why", "series"] {
             done(&api, &token, &format!("GET /v1/clusters/app/{resource}"), Value::Null).await;
         }
     };
@@ -148,12 +148,13 @@ async fn reads_of_logs_and_queries_leave_one_event_an_hour() {
         "log_read: the server log was read",
         "queries_read: the running queries were read",
         "queries_read: the top statements were read",
+        "queries_read: the history of statements was read",
     ];
     assert_eq!(caused(&fake, "ops"), once);
     assert_eq!(fake.record().revision, revision, "a repetition was written to Raft");
     age_by(1);
     poll().await;
-    assert_eq!(caused(&fake, "ops").len(), 6);
+    assert_eq!(caused(&fake, "ops").len(), 8);
 }
 
 #[tokio::test]

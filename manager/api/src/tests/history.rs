@@ -84,3 +84,25 @@ async fn the_overview_counts_only_the_clusters_in_the_scope() {
     let own = send_as(&api, &token, "GET", path, &Value::Null).await.json();
     assert_eq!((own["clusters"].as_array().unwrap().len(), &own["total"]["values"][0]), (1, &json!(2.0)));
 }
+
+#[tokio::test]
+async fn why_leads_with_the_cause_that_goes_on_and_refuses_ranges_that_it_cannot_answer() {
+    let api = router(&Fake::new(1));
+    let view = get(&api, "/v1/clusters/app/why").await.json();
+    let codes: Vec<&Value> = view["causes"].as_array().unwrap().iter().map(|cause| &cause["code"]).collect();
+    assert_eq!(codes, ["more_pages", "blocked"], "{view}");
+    assert!(view["answer"].as_str().unwrap().ends_with("after `DROP INDEX orders_customer_id_idx`."), "{view}");
+    assert!(view["statements"][0]["yesterday_mean_ms"].as_f64() < view["statements"][0]["mean_ms"].as_f64());
+    let earlier = get(&api, "/v1/clusters/app/why?until=10m&member=app-2").await.json();
+    assert!(
+        earlier["answer"].as_str().unwrap().starts_with("One idle transaction (pid 48177) blocked 13"),
+        "{earlier}"
+    );
+    for query in ["since=47h", "until=13d", "until=335h", "since=1s", "until=2999-01-01T00:00:00Z"] {
+        assert!(get(&api, &format!("/v1/clusters/app/why?{query}")).await.json()["answer"].is_string(), "{query}");
+    }
+    for (query, says) in [("since=49h", "48 hours"), ("until=15d", "14 days"), ("since=1h&until=2h", "earlier")] {
+        let refusal = get(&api, &format!("/v1/clusters/app/why?{query}")).await.json();
+        assert!(refusal["code"] == "invalid" && refusal.to_string().contains(says), "{refusal}");
+    }
+}

@@ -11,6 +11,7 @@ mod clients;
 mod cluster;
 mod connection;
 mod connection_hosts;
+mod diagnosis;
 mod dns;
 mod durability;
 mod edge;
@@ -76,6 +77,9 @@ pub use clients::{AdmissionView, ClientsView, SessionView};
 pub use cluster::{ClusterSummary, ClusterView, PortsView};
 pub use connection::{CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView};
 pub(crate) use connection_hosts::Entry;
+pub use diagnosis::{
+    CauseView, ChangeKind, ChangeView, ComparedFigureView, DiagnosisView, StatementLoadView, WaitView,
+};
 pub use dns::{DnsServerView, DnsView};
 pub use edge::EdgeView;
 pub use event_data::{ChangedValueView, EventDataView, PromiseView};
@@ -131,8 +135,8 @@ pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use sync_set::{RpoState, RpoView, SyncSetView};
 pub use table_recovery::{RecoveredObjectView, RecoveredRowsView, RowSampleView, TableRecoveryView};
 pub use top::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
-pub(crate) use upgrades::cut_replicas;
 pub use tuning::TunedView;
+pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};
 pub use volume::{VolumeState, VolumeView};
 pub use webhooks::{IssuedWebhookView, WebhookView};

@@ -1,4 +1,4 @@
-//! `pgstead logs` and `pgstead series`, as they are typed.
+//! `pgstead logs`, `pgstead series` and `pgstead why`, as they are typed.
 
 use clap::Args;
 use pgstead_api::parse_duration;
@@ -53,4 +53,23 @@ pub struct SeriesArgs {
     /// Show the ten oldest transactions at the last sample instead
     #[arg(long, conflicts_with_all = ["names", "since", "until", "step"])]
     pub oldest_sessions: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  pgstead why app\n  pgstead why app --until 14:30\n  pgstead why app --since 3h --member app-2"
+)]
+pub struct WhyArgs {
+    /// Name or id, also of a deleted cluster
+    #[arg(value_name = "CLUSTER")]
+    pub name: String,
+    /// Ask about this present or former member [default: the leader of each moment]
+    #[arg(long, value_name = "MEMBER")]
+    pub member: Option<String>,
+    /// Begin at an age such as 2h, a date or a time, at most 48 hours before the end [default: 15 minutes before the end]
+    #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
+    pub since: Option<WallTime>,
+    /// End at an age, a date or a time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
+    pub until: Option<WallTime>,
 }

@@ -1,6 +1,6 @@
-//! `pgstead logs` and `pgstead series`.
+//! `pgstead logs`, `pgstead series` and `pgstead why`.
 
-use crate::args::{LogsArgs, SeriesArgs};
+use crate::args::{LogsArgs, SeriesArgs, WhyArgs};
 use crate::exit::Failure;
 use crate::plain::one_line;
 use crate::render;
@@ -87,8 +87,19 @@ pub(super) async fn series(args: &SeriesArgs, client: &Client, screen: &mut Scre
     }
     let query = SeriesQuery { names: &args.names, since: args.since, until: args.until, step: args.step, member };
     let view = client.series(&args.name, query).await?;
-    if !view.incomplete_nodes.is_empty() {
-        screen.warn(&format!("samples may be missing: no answer from {}", view.incomplete_nodes.join(", ")))?;
-    }
+    warn_of_silent(&view.incomplete_nodes, screen)?;
     screen.show(&view, if args.names.is_empty() { render::series_summary } else { render::series_values })
+}
+
+pub(super) async fn why(args: &WhyArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let view = client.why(&args.name, args.member.as_deref(), args.since, args.until).await?;
+    screen.show(&view, render::diagnosis)?;
+    warn_of_silent(&view.incomplete_nodes, screen)
+}
+
+fn warn_of_silent(nodes: &[String], screen: &mut Screen<'_>) -> Result<(), Failure> {
+    match nodes {
+        [] => Ok(()),
+        _ => screen.warn(&format!("samples may be missing: no answer from {}", nodes.join(", "))),
+    }
 }

@@ -141,6 +141,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Apply(args) => apply::run(args, client, screen).await,
         Commands::Logs(args) => history::logs(args, client, screen).await,
         Commands::Series(args) => history::series(args, client, screen).await,
+        Commands::Why(args) => history::why(args, client, screen).await,
         Commands::Psql(args) => psql::run(args, client).await,
     }
 }

@@ -10,7 +10,11 @@ const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█']
 const BARS_MAX: usize = 30;
 
 fn value(series: &FigureSeriesView, value: Option<f64>) -> String {
-    or_dash(value.map(|value| match series.unit.as_str() {
+    in_unit(&series.unit, value)
+}
+
+pub(super) fn in_unit(unit: &str, value: Option<f64>) -> String {
+    or_dash(value.map(|value| match unit {
         "bytes" | "bytes_per_second" => Bytes(value as u64).to_string(),
         _ if value >= 100.0 || value.fract() == 0.0 => format!("{value:.0}"),
         _ if value >= 1.0 => format!("{value:.1}"),
@@ -19,7 +23,7 @@ fn value(series: &FigureSeriesView, value: Option<f64>) -> String {
 }
 
 /// Each bar is the peak of its steps, from zero to the highest value. A dot is a gap.
-fn bars(values: &[Option<f64>]) -> String {
+pub(super) fn bars(values: &[Option<f64>]) -> String {
     let peak = |values: &[Option<f64>]| Merge::Max.of(values.iter().flatten().copied());
     let highest = peak(values).filter(|highest| *highest > 0.0).unwrap_or(1.0);
     let bar = |value: f64| BARS[((value / highest * 7.0).round() as usize).min(7)];

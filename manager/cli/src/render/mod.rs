@@ -6,6 +6,7 @@ mod backups;
 mod certificates;
 mod clients;
 mod cluster;
+mod diagnosis;
 mod dns;
 mod edges;
 mod findings;
@@ -42,6 +43,7 @@ pub use backups::{
 pub use certificates::{ca, certificate};
 pub use clients::{admission, clients, sessions};
 pub use cluster::{cluster, clusters, connection, connection_strings, describe_steps, members};
+pub use diagnosis::diagnosis;
 pub use dns::dns;
 pub use edges::{about_token_for, edge, edges};
 pub use findings::findings_with_remedies;

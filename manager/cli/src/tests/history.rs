@@ -28,3 +28,14 @@ async fn series_are_summed_up_or_listed() {
     let sessions = all.run("series app --oldest-sessions").await.out;
     assert!(sessions.contains("48177") && sessions.contains("Lock:transactionid"), "{sessions}");
 }
+
+#[tokio::test]
+async fn why_begins_with_the_cause_and_its_remedy() {
+    let all = deployment().await;
+    let printed = all.run("why app").await.out;
+    let lines = Vec::from_iter(printed.lines());
+    assert!(lines[0].contains("pages instead of 6") && lines[2].contains("EXPLAIN"), "{printed}");
+    for part in ["Lock:relation", "Commit latency", "(differs)", "ALTER TABLE orders"] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+}

@@ -42,8 +42,8 @@ pub(crate) struct Chart<'a> {
     pub(crate) format: fn(f64) -> String,
     /// `Plain` for an ordinary series.
     pub(crate) tone: Tone,
-    /// A moment to point out, such as the loss of a leader.
-    pub(crate) mark: Option<WallTime>,
+    /// The moments to point out, such as the loss of a leader.
+    pub(crate) marks: &'a [WallTime],
     /// The address that the title leads to.
     pub(crate) link: Option<String>,
 }
@@ -61,9 +61,9 @@ impl Render for Chart<'_> {
             _ => "%H:%M",
         };
         let middle = WallTime(self.from.0.midpoint(self.until.0));
-        let mark = self.mark.filter(|at| (self.from..=self.until).contains(at));
-        let mark_x =
-            mark.map(|at| units::ms_between(self.from, at).saturating_mul(CHART.width as u64) / span_ms.max(1));
+        let marks = self.marks.iter().filter(|at| (self.from..=self.until).contains(at));
+        let marks_x =
+            marks.map(|at| units::ms_between(self.from, *at).saturating_mul(CHART.width as u64) / span_ms.max(1));
         let label = match peak {
             Some(peak) => format!("{}: at most {} in {}", self.title, (self.format)(peak), units::duration(span_ms)),
             None => format!("{}: no samples", self.title),
@@ -79,7 +79,7 @@ impl Render for Chart<'_> {
                     svg viewBox="0 0 600 200" preserveAspectRatio="none" role="img" aria-label=(label) {
                         path.rules d="M0 0H600M0 100H600M0 200H600" {}
                         (CHART.draw(self.values, top))
-                        @if let Some(x) = mark_x { path.mark d={ "M" (x) " 0V200" } {} }
+                        @for x in marks_x { path.mark d={ "M" (x) " 0V200" } {} }
                     }
                     @if peak.is_none() { small { "No samples" } }
                 }

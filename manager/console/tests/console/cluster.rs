@@ -15,8 +15,8 @@ use pgstead_types::report::PostgresSeen;
 use pgstead_types::{Finding, FindingCode, Lsn, Tick, WallTime};
 use std::sync::Arc;
 
-const TABS: [&str; 9] =
-    ["", "/queries", "/charts", "/backups", "/logs", "/settings", "/events", "/connect", "/databases"];
+const TABS: [&str; 10] =
+    ["", "/queries", "/why", "/charts", "/backups", "/logs", "/settings", "/events", "/connect", "/databases"];
 const PHASES: [Phase; 4] = [Phase::Electing, Phase::Chosen, Phase::Promoted, Phase::Confirmed];
 const MINUTE_MS: i64 = 60_000;
 

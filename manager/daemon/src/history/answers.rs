@@ -2,10 +2,12 @@
 
 use super::handle::{History, subject_of};
 use super::series::{self, During};
-use super::{log_copy, server_log};
+use super::{log_copy, server_log, workload};
 use pgstead_api::history::figures::{self, FIGURE_COUNT};
 use pgstead_api::history::grid::{Grid, STEPS_MAX};
-use pgstead_api::history::messages::{Answer, Holding, LogPage, LogPart, MemberSeries, Question, Subject};
+use pgstead_api::history::messages::{
+    Answer, Holding, LogPage, LogPart, MemberSeries, MemberWorkload, Question, Subject,
+};
 use pgstead_types::{ClusterId, MemberId};
 use std::collections::BTreeSet;
 use std::io;
@@ -30,6 +32,15 @@ impl History {
             }
             Question::Leaders { clusters, summed, name, grid } => {
                 answer = self.leaders(clusters, summed.as_ref(), figures::position(name), *grid);
+            }
+            Question::Workload { members, leading, grid } => {
+                let read = |Holding { subject, copy, .. }: Holding| {
+                    let directory = self.store.directory_of(subject.member);
+                    let steps = workload::files::read(&directory, *grid, |sample| sample.leads || !*leading);
+                    (!steps.is_empty()).then(|| MemberWorkload::new(subject.member, copy, steps))
+                };
+                let held = self.store.holdings(|one| members.contains(&one.member));
+                answer.workloads = held.into_iter().filter_map(read).collect();
             }
             Question::Log { member, part } => answer.log = self.log(*member, *part)?,
             Question::Sessions { member } => {

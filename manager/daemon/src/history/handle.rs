@@ -8,7 +8,7 @@ use crate::tasks;
 use pgstead_api::history::messages::{Answer, Subject};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
-use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
+use pgstead_types::{ClusterId, Finding, MemberId, NodeId, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -25,6 +25,8 @@ pub type SharedAnswers = Arc<OnceCell<BTreeMap<NodeId, Answer>>>;
 pub struct Memory {
     /// The last sample of each running member, for the metrics.
     pub latest: BTreeMap<MemberId, (Subject, Sample)>,
+    /// The findings from each running member's workload.
+    pub findings: BTreeMap<MemberId, Vec<Finding>>,
     /// The clients that all gateways have held since the last sample.
     pub waits: BTreeMap<ClusterId, u64>,
     /// Whether the last write has failed.
@@ -73,6 +75,10 @@ impl History {
 
     pub(super) fn memory(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn findings(&self) -> Vec<Finding> {
+        self.memory().findings.values().flatten().cloned().collect()
     }
 
     pub(super) fn run_directory(&self, member: MemberId) -> PathBuf {

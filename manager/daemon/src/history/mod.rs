@@ -2,6 +2,7 @@
 //! standbys. It is kept in bounded files that outlive the member. Nothing here enters Raft, and no decision waits for it.
 //!
 //! `sampling` writes, `answers` reads, and `asking` collects the answers of several nodes. `store` owns the directory.
+//! `workload` adds what the sessions did, in the steps in which any worked.
 
 mod answers;
 mod asking;
@@ -17,6 +18,7 @@ mod sampling;
 mod series;
 pub mod server_log;
 mod store;
+mod workload;
 
 pub use asking::ASK;
 pub use handle::History;

@@ -6,7 +6,8 @@ use super::ring::Sample;
 use crate::network::calls::Call;
 use crate::tasks;
 use pgstead_api::history::messages::{SessionSample, Subject};
-use pgstead_types::{ClusterId, NodeId};
+use pgstead_api::history::workload::Workload;
+use pgstead_types::{ClusterId, MemberId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -17,6 +18,8 @@ pub const SEND: Call<Parcel, ()> = Call::new("/internal/history/parcel", TIME_MA
 pub enum Parcel {
     /// From a leader's node to its standbys' nodes. The log is also sent while Postgres does not answer.
     Leader { subject: Subject, sample: Option<(Sample, SessionSample)>, log: NewLines },
+    /// From a leader's node to its standbys' nodes, after a step in which sessions worked.
+    Workload { cluster: ClusterId, member: MemberId, step: Box<Workload> },
     /// The number of clients that the sender's gateway has begun to hold since its last count.
     Waits(BTreeMap<ClusterId, u64>),
 }
@@ -37,7 +40,16 @@ impl History {
     /// Ignores clusters that the record lacks, so another node cannot make this one keep more than its limits.
     pub async fn receive(&self, parcel: Parcel) {
         let record = self.consensus.record();
+        let is_elsewhere = |cluster: &ClusterId, member: MemberId| {
+            let member = record.clusters.get(cluster).and_then(|cluster| cluster.held(member));
+            member.is_some_and(|member| member.node != self.consensus.node())
+        };
         match parcel {
+            Parcel::Workload { cluster, member, step } => {
+                if is_elsewhere(&cluster, member) {
+                    self.write(move |history| history.store.add_workload(member, &step)).await;
+                }
+            }
             Parcel::Waits(waits) => {
                 let mut memory = self.memory();
                 for (cluster, count) in waits.into_iter().filter(|(cluster, _)| record.clusters.contains_key(cluster)) {
@@ -46,8 +58,7 @@ impl History {
                 }
             }
             Parcel::Leader { subject, sample, log } => {
-                let member = record.clusters.get(&subject.cluster).and_then(|cluster| cluster.held(subject.member));
-                if member.is_some_and(|member| member.node != self.consensus.node()) {
+                if is_elsewhere(&subject.cluster, subject.member) {
                     let write = move |history: &History| {
                         let sample = sample.as_ref().map(|(sample, sessions)| (sample, sessions));
                         history.store.write(&subject, sample, Some(log))

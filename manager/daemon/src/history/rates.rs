@@ -24,13 +24,23 @@ pub struct Disk {
     pub free_bytes: Option<f64>,
     /// The time with I/O in flight, since the boot.
     pub busy_ms: Option<f64>,
+    /// The reads and writes that have ended since the boot, and the sum of their times.
+    pub requests: Option<f64>,
+    pub requests_ms: Option<f64>,
+}
+
+impl Reading {
+    /// Whether the growth of the counters since `before` belongs to the last step.
+    pub fn follows(&self, before: &Self) -> bool {
+        before.postgres.started == self.postgres.started
+            && before.at < self.at
+            && self.at.since(before.at) <= INTERVAL_MAX
+    }
 }
 
 /// Rates are unknown after a restart, a long pause, or a reset of the statistics.
 pub fn calc_figures(before: Option<&Reading>, now: &Reading) -> [Option<f64>; FIGURE_COUNT] {
-    let before = before.filter(|before| {
-        before.postgres.started == now.postgres.started && before.at < now.at && now.at.since(before.at) <= INTERVAL_MAX
-    });
+    let before = before.filter(|before| now.follows(before));
     let rate = |counter: fn(&Reading) -> Option<f64>| {
         let before = before?;
         let growth = counter(now)? - counter(before)?;
@@ -106,7 +116,7 @@ mod tests {
             standbys_lag_seconds: Some(0.1),
             ..Statistics::default()
         };
-        let disk = Disk { free_bytes: counter, busy_ms: counter };
+        let disk = Disk { free_bytes: counter, busy_ms: counter, ..Disk::default() };
         Reading { at: Tick::from_millis(second * 1000), postgres, disk, size_bytes: counter, waiting_clients: 0.0 }
     }
 

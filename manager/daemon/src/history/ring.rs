@@ -27,14 +27,15 @@ pub struct Ring {
     name: &'static str,
     step_ms: i64,
     slots: i64,
+    slot_bytes: usize,
 }
 
-pub const FINE: Ring = Ring::new("10s.ring", FINE_SECONDS, FINE_KEPT_SECONDS);
-pub const COARSE: Ring = Ring::new("5min.ring", COARSE_SECONDS, COARSE_KEPT_SECONDS);
+pub const FINE: Ring = Ring::new("10s.ring", FINE_SECONDS, FINE_KEPT_SECONDS, SLOT_BYTES);
+pub const COARSE: Ring = Ring::new("5min.ring", COARSE_SECONDS, COARSE_KEPT_SECONDS, SLOT_BYTES);
 
 impl Ring {
-    const fn new(name: &'static str, step_seconds: u32, kept_seconds: u32) -> Self {
-        Self { name, step_ms: step_seconds as i64 * 1000, slots: (kept_seconds / step_seconds) as i64 }
+    pub const fn new(name: &'static str, step_seconds: u32, kept_seconds: u32, slot_bytes: usize) -> Self {
+        Self { name, step_ms: step_seconds as i64 * 1000, slots: (kept_seconds / step_seconds) as i64, slot_bytes }
     }
 
     /// The start of the step that `at` is in.
@@ -42,36 +43,57 @@ impl Ring {
         WallTime(at.0.saturating_sub(at.0.rem_euclid(self.step_ms)))
     }
 
+    /// The start of the step after the one that `at` is in.
+    pub fn next(self, at: WallTime) -> WallTime {
+        WallTime(self.floor(at).0.saturating_add(self.step_ms))
+    }
+
     fn offset(self, step: i64) -> u64 {
-        step.rem_euclid(self.slots) as u64 * SLOT_BYTES as u64
+        step.rem_euclid(self.slots) as u64 * self.slot_bytes as u64
     }
 
     pub fn write(self, directory: &Path, sample: &Sample) -> io::Result<()> {
-        let path = directory.join(self.name);
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        let step = sample.at.0.div_euclid(self.step_ms);
-        file.write_all_at(&encode(step, sample), self.offset(step))
+        self.write_slot(directory, sample.at, |step| encode(step, sample))
     }
 
     /// The samples from `from` up to but without `until`, oldest first. A missing or unreadable file has none.
     pub fn read(self, directory: &Path, from: WallTime, until: WallTime) -> Vec<Sample> {
+        self.read_slots(directory, from, until, |slot, step| decode(slot.try_into().ok()?, step, self.step_ms))
+    }
+
+    /// `encode` gets the number of the step, and must fill the slot.
+    pub fn write_slot(self, directory: &Path, at: WallTime, encode: impl FnOnce(i64) -> Vec<u8>) -> io::Result<()> {
+        let path = directory.join(self.name);
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        let step = at.0.div_euclid(self.step_ms);
+        file.write_all_at(&encode(step), self.offset(step))
+    }
+
+    /// `decode` gets each slot with the number of the step that it should have.
+    pub fn read_slots<T>(
+        self,
+        directory: &Path,
+        from: WallTime,
+        until: WallTime,
+        decode: impl Fn(&[u8], i64) -> Option<T>,
+    ) -> Vec<T> {
         let Ok(file) = File::open(directory.join(self.name)) else { return Vec::new() };
         let length = file.metadata().map_or(0, |found| found.len());
         let end = until.0.div_euclid(self.step_ms);
         // The range may reach beyond the newest sample, so it can be longer than the ring.
         let mut step = from.0.div_euclid(self.step_ms).max(end - 2 * self.slots);
-        let mut samples = Vec::new();
+        let mut found = Vec::new();
         while step < end {
             let count = (end - step).min(self.slots - step.rem_euclid(self.slots));
             let present = length.saturating_sub(self.offset(step));
-            let mut bytes = vec![0; (count as u64 * SLOT_BYTES as u64).min(present) as usize];
+            let mut bytes = vec![0; (count as u64 * self.slot_bytes as u64).min(present) as usize];
             if file.read_exact_at(&mut bytes, self.offset(step)).is_ok() {
-                let slots = bytes.as_chunks::<SLOT_BYTES>().0.iter().zip(step..);
-                samples.extend(slots.filter_map(|(slot, step)| decode(slot, step, self.step_ms)));
+                let slots = bytes.chunks_exact(self.slot_bytes).zip(step..);
+                found.extend(slots.filter_map(|(slot, step)| decode(slot, step)));
             }
             step += count;
         }
-        samples
+        found
     }
 }
 

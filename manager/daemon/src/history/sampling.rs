@@ -7,6 +7,7 @@ use super::parcels::Parcel;
 use super::rates::{Disk, Reading, calc_figures, take_growth};
 use super::ring::Sample;
 use super::server_log;
+use super::workload::{Moment, WorkloadWatch};
 use crate::gateway::health::GatewayHealth;
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
@@ -14,17 +15,20 @@ use crate::tasks;
 use futures::StreamExt;
 use pgstead_api::history::grid::FINE_SECONDS;
 use pgstead_api::history::messages::{LogPart, SessionSample, Subject};
+use pgstead_api::history::workload::HostLoad;
 use pgstead_api::view::SampledSessionView;
 use pgstead_gateway::processes::Slot;
 use pgstead_replication::AnyInstance;
-use pgstead_replication::instance::OldSession;
+use pgstead_replication::instance::{MissingExtension, OldSession};
+use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::PostgresSeen;
+use pgstead_types::resources::Cpus;
 use pgstead_types::routes::session_list::SessionCounters;
-use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
+use pgstead_types::{ClusterId, Finding, MemberId, NodeId, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -50,6 +54,8 @@ pub struct Sampler {
 #[derive(Default)]
 struct Tracker {
     reading: Option<Reading>,
+    earlier_reading: Option<Reading>,
+    workload: WorkloadWatch,
     size: Option<(Tick, Option<f64>)>,
     /// A look at a hung volume. No further one starts until it ends.
     disk: Option<JoinHandle<Disk>>,
@@ -68,6 +74,9 @@ struct Turn {
     /// The nodes that keep a copy.
     copies: Vec<NodeId>,
     waiting_clients: u64,
+    host: HostLoad,
+    standbys_needed: u8,
+    extension: MissingExtension,
     tracker: Tracker,
 }
 
@@ -104,6 +113,7 @@ impl Sampler {
             let turns = self.plan_turns(WallTime(at), trackers);
             trackers = futures::stream::iter(turns).map(Turn::run).buffer_unordered(AT_ONCE).collect().await;
             self.history.memory().latest.retain(|member, _| trackers.contains_key(member));
+            self.history.memory().findings.retain(|member, _| trackers.contains_key(member));
             self.history.forget_old_questions();
             // A node without the record would take every member for a former one.
             if Tick::now().since(pruned) >= PRUNE_PERIOD && self.history.consensus.record().deployment.is_some() {
@@ -166,10 +176,11 @@ impl Sampler {
         let mut turns = Vec::new();
         for (cluster, member) in record.clusters_on(me).filter(|(cluster, _)| !cluster.is_drill()) {
             // A login to a Postgres that is starting would only add an error to its log.
-            let runs = self
-                .reports
-                .get(member.id)
-                .is_some_and(|report| matches!(report.postgres, PostgresSeen::Primary(_) | PostgresSeen::Standby(_)));
+            let report = self.reports.get(member.id);
+            let runs = report
+                .as_ref()
+                .is_some_and(|it| matches!(it.postgres, PostgresSeen::Primary(_) | PostgresSeen::Standby(_)));
+            let flush_ms = report.and_then(|it| it.service.flush()).map(|time| time.as_secs_f32() * 1000.0);
             let is_leader = cluster.leadership.leader() == Some(member.id);
             let tracker = trackers.remove(&member.id).unwrap_or_default();
             // A former leader sends once more, because its last lines say why it stopped.
@@ -183,10 +194,32 @@ impl Sampler {
                 is_leader,
                 copies: others.collect(),
                 waiting_clients: waits.get(&cluster.id).copied().unwrap_or(0),
+                host: HostLoad { flush_ms, ..self.cpu_of(cluster, member.id) },
+                standbys_needed: cluster.config().map_or(0, |config| config.sync_set.needed),
+                // An import, an adoption or an upgrade compares or copies the catalogs.
+                extension: match cluster.has_source() || cluster.activities().next().is_some() {
+                    true => MissingExtension::Leave,
+                    false => MissingExtension::Create,
+                },
                 tracker,
             });
         }
         turns
+    }
+
+    fn cpu_of(&self, cluster: &ClusterRecord, member: MemberId) -> HostLoad {
+        static CPUS: LazyLock<Option<f32>> =
+            LazyLock::new(|| std::thread::available_parallelism().ok().map(|count| count.get() as f32));
+        let (usage, processors) = (self.usage.latest(), |cpus: Cpus| cpus.0 as f32 / 1000.0);
+        let own = usage.members.get(&member).map(|used| used.short).unwrap_or_default();
+        HostLoad {
+            cpus: *CPUS,
+            cpu_used: usage.host.short.cpu.map(processors),
+            cpu_of_member: own.cpu.map(processors),
+            cpu_limit: cluster.spec.cpu_limit.map(processors),
+            cpu_wait: own.cpu_wait.map(|share| f32::from(share.0) / 1000.0),
+            ..HostLoad::default()
+        }
     }
 }
 
@@ -201,18 +234,47 @@ impl Turn {
             }
         }
         self.tracker.sent = self.tracker.sent.filter(|_| self.is_leader);
-        let Self { history, subject, tracker, .. } = self;
+        let (history, subject) = (&self.history, self.subject.clone());
         let Some((sample, sessions)) = sampled else {
             history.memory().latest.remove(&member);
-            return (member, tracker);
+            history.memory().findings.remove(&member);
+            return (member, self.tracker);
         };
+        let leads = sample.leads;
         history.memory().latest.insert(member, (subject.clone(), sample.clone()));
         history.write(move |history| history.store.write(&subject, Some((&sample, &sessions)), None)).await;
-        (member, tracker)
+        self.keep_workload(leads).await;
+        (member, self.tracker)
+    }
+
+    /// It comes after the sample, which its further questions must not delay.
+    async fn keep_workload(&mut self, leads: bool) {
+        let Tracker { reading: Some(now), earlier_reading, workload, .. } = &mut self.tracker else { return };
+        let Some(instance) = &self.instance else { return };
+        let moment = Moment {
+            instance,
+            at: self.at,
+            leads,
+            period: Duration::from_millis(period_ms() as u64),
+            before: earlier_reading.as_ref().filter(|before| now.follows(before)),
+            now,
+            host: self.host,
+            standbys_needed: self.standbys_needed,
+            extension: self.extension,
+        };
+        let ((step, findings), Subject { cluster, member, .. }) =
+            (workload.end_step(moment).await, self.subject.clone());
+        let placed = |finding: Finding| finding.on_cluster(cluster).on_member(member);
+        self.history.memory().findings.insert(member, findings.into_iter().map(placed).collect());
+        let Some(step) = step else { return };
+        for node in self.copies.iter().filter(|_| leads) {
+            self.history.send(*node, Parcel::Workload { cluster, member, step: Box::new(step.clone()) });
+        }
+        self.history.write(move |history| history.store.add_workload(member, &step)).await;
     }
 
     async fn sample(&mut self) -> Option<(Sample, SessionSample)> {
-        let instance = self.instance.take()?;
+        let instance = self.instance.clone()?;
         let postgres = match instance.statistics().await {
             Ok(postgres) => postgres,
             Err(error) => {
@@ -230,7 +292,7 @@ impl Turn {
         let values = calc_figures(self.tracker.reading.as_ref(), &reading);
         let sample = Sample { at: self.at, leads: self.is_leader && reading.postgres.is_primary, values };
         let sessions = reading.postgres.oldest.iter().map(session_view).collect();
-        self.tracker.reading = Some(reading);
+        self.tracker.earlier_reading = self.tracker.reading.replace(reading);
         Some((sample, SessionSample { at: Some(self.at), sessions }))
     }
 
@@ -264,12 +326,13 @@ fn session_view(session: &OldSession) -> SampledSessionView {
 
 /// A file system without a block device of its own, such as overlayfs or Btrfs, has no busy time.
 fn observe_disk(data_directory: &Path) -> Disk {
-    let busy_ms = || {
-        let device = pgstead_nofollow::metadata(data_directory).ok()?.dev();
-        let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
-        // The tenth field is `io_ticks`.
-        std::fs::read_to_string(path).ok()?.split_whitespace().nth(9)?.parse::<f64>().ok()
-    };
+    let device = pgstead_nofollow::metadata(data_directory).ok().map(|found| found.dev());
+    let path = device.map(|it| format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(it), rustix::fs::minor(it)));
+    let stat = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+    // The kernel's Documentation/block/stat.rst numbers the fields.
+    let sum =
+        |fields: &[usize]| fields.iter().map(|field| stat.split_whitespace().nth(*field)?.parse::<f64>().ok()).sum();
     let space = pgstead_nofollow::statvfs(data_directory).ok();
-    Disk { free_bytes: space.map(|space| space.f_bavail as f64 * space.f_frsize as f64), busy_ms: busy_ms() }
+    let free_bytes = space.map(|space| space.f_bavail as f64 * space.f_frsize as f64);
+    Disk { free_bytes, busy_ms: sum(&[9]), requests: sum(&[0, 4]), requests_ms: sum(&[3, 7]) }
 }

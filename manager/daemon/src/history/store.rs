@@ -3,10 +3,11 @@
 use super::log_copy::NewLines;
 use super::retention::{self, Retired};
 use super::ring::Sample;
-use super::{series, server_log};
+use super::{series, server_log, workload};
 use crate::host::files;
 use pgstead_api::history::grid::COARSE_KEPT_SECONDS;
 use pgstead_api::history::messages::{Holding, SessionSample, Subject};
+use pgstead_api::history::workload::Workload;
 use pgstead_types::{MemberId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -159,6 +160,13 @@ impl Store {
             .mode(0o600)
             .open(path)?
             .write_all_at(text.as_bytes(), 0)
+    }
+
+    /// Ignores a member without a sample on this node, which has no directory yet.
+    pub fn add_workload(&self, member: MemberId, step: &Workload) -> io::Result<()> {
+        self.check_room()?;
+        let is_known = self.index().contains_key(&member);
+        if is_known { workload::files::add(&self.directory_of(member), step) } else { Ok(()) }
     }
 
     /// Moves the logs out of a run directory that is about to be removed. A rename needs no space, so this works on a nearly full disk.

@@ -409,6 +409,7 @@ impl<'a> Services<'a> {
             software: self.software,
             images: self.images,
             usage: self.usage,
+            history: self.history,
             api_certificate: self.api_certificate,
             mesh: self.mesh.mesh,
             session,

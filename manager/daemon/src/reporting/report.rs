@@ -54,6 +54,7 @@ pub struct Reporter {
     pub software: Software,
     pub images: crate::images::Images,
     pub usage: crate::usage::Usage,
+    pub history: crate::history::History,
     pub api_certificate: ApiCertificate,
     pub mesh: crate::mesh::Mesh,
     pub backups: Backups,
@@ -155,6 +156,7 @@ impl Reporter {
         findings.extend(self.storage.findings());
         findings.extend(self.hung_data_dir());
         findings.extend(self.usage.findings());
+        findings.extend(self.history.findings());
         findings.extend(self.server_logs.findings());
         findings.extend(self.images.findings(record, self.consensus.node()));
         findings.extend(self.mesh.findings(record));

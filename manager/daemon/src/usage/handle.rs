@@ -48,7 +48,7 @@ impl Usage {
         self.latest.subscribe()
     }
 
-    pub(super) fn latest(&self) -> Arc<NodeUsage> {
+    pub fn latest(&self) -> Arc<NodeUsage> {
         self.watch().borrow().clone()
     }
 

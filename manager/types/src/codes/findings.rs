@@ -181,6 +181,13 @@ words! {
         MinorUpgrade = "minor_upgrade",
         VersionPinned = "version_pinned",
 
+        // Slow databases
+        LockPileUp = "lock_pile_up",
+        StatementSlower = "statement_slower",
+        OldTransaction = "old_transaction",
+        ShortOfCpu = "short_of_cpu",
+        ShortOfDisk = "short_of_disk",
+
         // Limits of Postgres
         XidAgeHigh = "xid_age_high",
         MultixactAgeHigh = "multixact_age_high",

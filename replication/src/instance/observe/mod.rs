@@ -2,6 +2,7 @@
 //! replication and keeps a far stream open, `queries` cancels a query on request, `rest` prepares a sleep, `service` completes a smart
 //! shutdown, and `statements` creates its extension.
 
+pub mod active_sessions;
 pub mod addresses;
 pub mod collations;
 pub mod dependencies;
@@ -16,6 +17,7 @@ pub mod rest;
 pub mod service;
 pub mod sessions;
 pub mod software_used;
+pub mod statement_counters;
 pub mod statements;
 pub mod statistics;
 pub mod unlogged_tables;

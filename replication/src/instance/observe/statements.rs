@@ -6,10 +6,10 @@
 use super::query_text::{RAW_BYTES, Raw, hex_of, text_of};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::queries::{StatementSeen, StatementsSeen};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-const DOING: &str = "read the top statements";
+const DOING: &str = "read pg_stat_statements";
 const LISTED_MAX: usize = 50;
 
 /// `schema` is the extension's schema, quoted. `is_safe` says whether only a superuser can replace the objects in it.
@@ -77,14 +77,34 @@ impl From<Row> for StatementSeen {
     }
 }
 
+/// What to do if a primary has loaded the library, but the database `postgres` lacks the extension.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum MissingExtension {
+    Create,
+    Leave,
+}
+
 impl Instance {
     /// The first call on a primary that has loaded the library creates the extension in the database `postgres`.
     pub async fn top_statements(&self) -> Result<StatementsSeen, InstanceError> {
+        let schema = match self.statements_schema(MissingExtension::Create).await? {
+            Ok(schema) => schema,
+            Err(unavailable) => return Ok(unavailable),
+        };
+        let Answer { since_us, total_ms, rows } = self.read_in_postgres(&list_query(&schema)).await?;
+        Ok(StatementsSeen::Listed { since_us, total_ms, statements: rows.into_iter().map(Into::into).collect() })
+    }
+
+    /// The extension's quoted schema, or why there is none.
+    pub(super) async fn statements_schema(
+        &self,
+        missing: MissingExtension,
+    ) -> Result<Result<String, StatementsSeen>, InstanceError> {
         let mut state: State = self.read_in_postgres(STATE).await?;
         if !state.is_loaded {
-            return Ok(StatementsSeen::NotLoaded);
+            return Ok(Err(StatementsSeen::NotLoaded));
         }
-        if state.schema.is_none() && state.is_safe && !state.is_standby {
+        if missing == MissingExtension::Create && state.schema.is_none() && state.is_safe && !state.is_standby {
             state = self.read_in_postgres(&format!("{INSTALL}; {STATE}")).await?;
         }
         if !state.is_safe {
@@ -92,12 +112,10 @@ impl Instance {
                 "the database postgres, or the schema of pg_stat_statements in it, does not belong to a superuser";
             return Err(InstanceError::SqlAnswer { doing: DOING, answer: answer.into() });
         }
-        let Some(schema) = state.schema else { return Ok(StatementsSeen::NotInstalled) };
-        let Answer { since_us, total_ms, rows } = self.read_in_postgres(&list_query(&schema)).await?;
-        Ok(StatementsSeen::Listed { since_us, total_ms, statements: rows.into_iter().map(Into::into).collect() })
+        Ok(state.schema.ok_or(StatementsSeen::NotInstalled))
     }
 
-    async fn read_in_postgres<T: DeserializeOwned>(&self, text: &str) -> Result<T, InstanceError> {
+    pub(super) async fn read_in_postgres<T: DeserializeOwned>(&self, text: &str) -> Result<T, InstanceError> {
         let rows = self.watch_in(Some("postgres"), DOING, text).await?;
         serde_json::from_str(&rows.into_iter().flatten().next().unwrap_or_default())
             .map_err(|error| InstanceError::SqlAnswer { doing: DOING, answer: error.to_string() })

@@ -24,8 +24,14 @@ pub struct Statistics {
     pub blocks_hit: Option<f64>,
     pub deadlocks: Option<f64>,
     pub temp_bytes: Option<f64>,
+    /// The sessions that have begun.
+    #[serde(default)]
+    pub logins: Option<f64>,
     pub sessions: f64,
     pub active: f64,
+    /// The sessions that have run something in the last 10 s, or have an open transaction.
+    #[serde(default)]
+    pub working: f64,
     pub idle_in_transaction: f64,
     pub waiting_lock: f64,
     pub waiting_io: f64,
@@ -59,29 +65,36 @@ pub struct OldSession {
     pub query: String,
 }
 
-fn from_base64<'de, D: Deserializer<'de>>(text: D) -> Result<String, D::Error> {
+pub(super) fn from_base64<'de, D: Deserializer<'de>>(text: D) -> Result<String, D::Error> {
     let text = String::deserialize(text)?.replace('\n', "");
     let bytes = base64::engine::general_purpose::STANDARD.decode(text).map_err(serde::de::Error::custom)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn to_base64<S: serde::Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
+pub(super) fn to_base64<S: serde::Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(&base64::engine::general_purpose::STANDARD.encode(text))
 }
 
 /// A client's text is in the encoding of its own database. As text, one byte that is not UTF-8 could fail the whole query.
-fn as_base64(text: &str) -> String {
+pub(super) fn as_base64(text: &str) -> String {
     format!(r"encode(substring(replace(coalesce({text}::text, ''), '\', '\\')::bytea FOR 1000), 'base64')")
+}
+
+/// The condition for a client's row of `pg_stat_get_activity`.
+pub(super) fn is_client() -> String {
+    format!(
+        "backend_type = 'client backend' AND pg_get_userbyid(usesysid) <> '{GATEWAY_ROLE}' \
+         AND NOT (application_name = 'pgstead' AND pg_get_userbyid(usesysid) IN ('{SUPERUSER}', '{OWN_SUPERUSER}'))"
+    )
 }
 
 /// It calls the functions behind most views, which saves their joins.
 fn query() -> String {
+    let is_client = is_client();
     let [role, database, query] =
         ["pg_get_userbyid(usesysid)", "(SELECT datname FROM pg_database WHERE oid = datid)", "query"].map(as_base64);
     format!(
-        "WITH clients AS MATERIALIZED (SELECT * FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' \
-           AND pg_get_userbyid(usesysid) <> '{GATEWAY_ROLE}' \
-           AND NOT (application_name = 'pgstead' AND pg_get_userbyid(usesysid) IN ('{SUPERUSER}', '{OWN_SUPERUSER}'))), \
+        "WITH clients AS MATERIALIZED (SELECT * FROM pg_stat_get_activity(NULL) WHERE {is_client}), \
          wal AS MATERIALIZED (SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END AS lsn) \
          SELECT row_to_json(reading) FROM (SELECT NOT pg_is_in_recovery() AS is_primary, pg_postmaster_start_time() AS started, \
            (SELECT lsn - '0/0' FROM wal) AS wal_bytes, counters.*, sessions.*, senders.*, \
@@ -93,8 +106,10 @@ fn query() -> String {
              FROM clients WHERE xact_start IS NOT NULL ORDER BY xact_start LIMIT 10) one) AS oldest \
          FROM (SELECT sum(xact_commit) AS commits, sum(xact_rollback) AS rollbacks, sum(tup_returned) AS rows_read, \
              sum(tup_inserted + tup_updated + tup_deleted) AS rows_written, sum(blks_read) AS blocks_read, sum(blks_hit) AS blocks_hit, \
-             sum(deadlocks) AS deadlocks, sum(temp_bytes) AS temp_bytes FROM pg_stat_database WHERE datname <> current_database()) counters, \
+             sum(deadlocks) AS deadlocks, sum(temp_bytes) AS temp_bytes, sum(sessions) AS logins \
+             FROM pg_stat_database WHERE datname <> current_database()) counters, \
            (SELECT count(*) AS sessions, count(*) FILTER (WHERE state = 'active') AS active, \
+             count(*) FILTER (WHERE state <> 'idle' OR query_start > now() - interval '10 s') AS working, \
              count(*) FILTER (WHERE state LIKE 'idle in%') AS idle_in_transaction, \
              count(*) FILTER (WHERE wait_event_type = 'Lock') AS waiting_lock, count(*) FILTER (WHERE wait_event_type = 'IO') AS waiting_io, \
              count(*) FILTER (WHERE wait_event = 'SyncRep') AS waiting_standby FROM clients) sessions, \

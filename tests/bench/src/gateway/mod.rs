@@ -17,16 +17,12 @@ const PARTS: [&str; 4] = ["selects", "memory", "pauses", "schema"];
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 pub async fn main() -> anyhow::Result<()> {
-    let named = std::env::var("PARTS").unwrap_or_default();
-    let parts: Vec<&str> = named.split([',', ' ']).filter(|part| !part.is_empty()).collect();
-    if let Some(unknown) = parts.iter().find(|part| !PARTS.contains(part)) {
-        bail!("PARTS names {unknown:?}; expected some of {}", PARTS.join(","));
-    }
+    let parts = crate::figures::parts_of(&PARTS)?;
     // This process and the proxies that it starts each hold a socket per client.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     tokio::select! {
-        result = bench(if parts.is_empty() { &PARTS } else { &parts }) => result,
+        result = bench(&parts) => result,
         // Cancelling the benchmark drops the testbeds and the proxies, which kills their processes.
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
     }

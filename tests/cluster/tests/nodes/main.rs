@@ -57,6 +57,7 @@ mod scaling;
 mod sessions;
 mod settings;
 mod sick_hosts;
+mod slowness;
 mod status;
 mod storage_pools;
 mod support;

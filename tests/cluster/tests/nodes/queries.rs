@@ -8,8 +8,7 @@ use tokio_postgres::error::SqlState;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blockers_are_listed_and_a_query_is_cancelled_only_where_no_commit_is_at_risk() -> anyhow::Result<()> {
     let bed = Bed::start(2).await?;
-    let settings = [("pg_stat_statements.track_utility".to_string(), "on".to_string())].into();
-    bed.create_cluster(&ClusterSpec { members: 2, settings, ..ClusterSpec::named("app") }).await?;
+    bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     let client = bed.client_of(bed.others(bed.leader_node("app").await?)[0])?;
     let gateway = bed.read_write("app").await?;
     // A cluster that is made just after the founding may need a moment until its gateways log in with their certificates.

@@ -19,7 +19,7 @@ const RANGES: [(&str, &str); 5] =
 const SPAN_MS_MIN: i64 = 60_000;
 const SPAN_MS_MAX: i64 = 14 * 24 * 3_600_000;
 /// The form of a time in the address and in its input.
-const INPUT: &str = "%Y-%m-%dT%H:%M:%S";
+pub(super) const INPUT: &str = "%Y-%m-%dT%H:%M:%S";
 /// The charts of a failover show mostly the time before it, because its cause is there.
 const BEFORE_MS: u64 = 12 * MINUTE_MS;
 const AFTER_MS: u64 = 3 * MINUTE_MS;
@@ -181,7 +181,7 @@ fn draw(series: &Part<SeriesView>, mark: Option<WallTime>, tab: Option<(&Shell, 
             let last = WallTime(until.0.saturating_sub_unsigned(missing * u64::from(view.step_seconds) * 1000));
             title += &format!(", until {}", units::clock(last, until));
         }
-        html! { (Chart { title: &title, values: &figure.values, from, until, format, tone, mark, link }) }
+        html! { (Chart { title: &title, values: &figure.values, from, until, format, tone, marks: mark.as_slice(), link }) }
     };
     html! {
         div.charts.large[is_alone] data-zoom=[zoom] data-from-ms=(from.0) data-to-ms=(until.0) {
@@ -195,12 +195,13 @@ fn draw(series: &Part<SeriesView>, mark: Option<WallTime>, tab: Option<(&Shell, 
     }
 }
 
-fn format_of(unit: &str) -> fn(f64) -> String {
+pub(super) fn format_of(unit: &str) -> fn(f64) -> String {
     match unit {
         "per_second" => |value| format!("{}/s", units::number(value)),
         "bytes" => |value| units::bytes(value as u64),
         "bytes_per_second" => |value| format!("{}/s", units::bytes(value as u64)),
         "seconds" => |value| units::duration((value * 1000.0) as u64),
+        "milliseconds" => |value| pgstead_api::history::sentences::time(value as f32),
         "percent" => |value| format!("{} %", units::number(value)),
         _ => units::number,
     }

@@ -17,6 +17,7 @@ mod shell;
 mod steps;
 mod summary;
 mod verdict;
+mod why;
 
 use crate::console::Console;
 use axum::Router;
@@ -26,6 +27,7 @@ pub(crate) fn routes() -> Router<Console> {
     Router::new()
         .route("/ui/clusters/{cluster}", get(summary::page))
         .route("/ui/clusters/{cluster}/queries", get(queries::page))
+        .route("/ui/clusters/{cluster}/why", get(why::page))
         .route("/ui/clusters/{cluster}/charts", get(charts::page))
         .route("/ui/clusters/{cluster}/backups", get(backups::page))
         .route("/ui/clusters/{cluster}/logs", get(logs::page))

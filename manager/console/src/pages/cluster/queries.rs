@@ -153,7 +153,7 @@ fn activity(state: &str, wait: Option<&str>) -> Markup {
     }
 }
 
-fn statement(text: &str, is_cut: bool) -> Markup {
+pub(super) fn statement(text: &str, is_cut: bool) -> Markup {
     let end = text.char_indices().nth(TEXT_CHARS).map(|(end, _)| end);
     html! { code { (&text[..end.unwrap_or(text.len())]) @if is_cut || end.is_some() { " …" } } }
 }

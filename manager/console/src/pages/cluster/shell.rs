@@ -12,9 +12,10 @@ use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use std::collections::BTreeMap;
 
 /// The last segment of each tab's path, its label, and whether it has anything to show of a cluster that is gone.
-const TABS: [(&str, &str, bool); 9] = [
+const TABS: [(&str, &str, bool); 10] = [
     ("", "Summary", true),
     ("queries", "Queries", false),
+    ("why", "Why slow", true),
     ("charts", "Charts", true),
     ("backups", "Backups", true),
     ("logs", "Logs", true),
