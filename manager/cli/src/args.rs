@@ -224,7 +224,7 @@ pub enum Commands {
     Logs(LogsArgs),
     /// Show a cluster's commits, sessions, lag and other figures over time
     Series(SeriesArgs),
-    /// Say why a cluster is or was slow, and what to do
+    /// Preview. Say why a cluster is or was slow, and what to do
     Why(WhyArgs),
     /// Open psql on a cluster
     Psql(PsqlArgs),

@@ -82,7 +82,7 @@ enum Top {
     /// Manage tokens and single sign-on for the API, log in, and recover access
     #[command(subcommand)]
     Access(AccessCommand),
-    /// Create and manage storage pools on this host's disks
+    /// Preview. Create and manage storage pools on this host's disks
     #[command(subcommand)]
     Pool(make_pool::PoolCommand),
     /// Take, list, verify and test backups
@@ -133,7 +133,7 @@ enum NodeCommand {
 enum AccessCommand {
     #[command(flatten)]
     Operator(pgstead_cli::AccessCommands),
-    /// Log in by single sign-on. You confirm a code in a browser on any machine
+    /// Preview. Log in by single sign-on. You confirm a code in a browser on any machine
     #[command(after_help = "Example:\n  pgstead access login --server db1.example.com --ca-file pgstead-ca.pem")]
     Login(pgstead_cli::LoginArgs),
     /// Get a new admin token without any profile. Run it as root on any host whose daemon is running

@@ -142,7 +142,11 @@ async fn list_specs(
     let all = record.clusters.values().filter(is_declared).filter(|cluster| caller.sees(cluster.id));
     let view = |cluster: &ClusterRecord| {
         let spec = ClusterSpec { postgres: Some(cluster.postgres_major), memory_default: None, ..cluster.spec.clone() };
-        ExportedView { id: cluster.id, spec: secrets::hidden(spec), restored: cluster.restored.is_some() }
+        ExportedView {
+            id: cluster.id,
+            spec: crate::view::without_default_tuning(secrets::hidden(spec)),
+            restored: cluster.restored.is_some(),
+        }
     };
     cut(&page, all.map(|cluster| (cluster.id, cluster)), view).map(Json)
 }

@@ -7,13 +7,13 @@ use super::leadership::{HistoryView, Mode, Phase, nearest_released};
 use super::losses::{LossView, losses};
 use super::standby::{ImportedView, StandbyView};
 use super::sync_set::{RpoView, SyncSetView, count};
-use super::tuning::TunedView;
+use super::tuning::{TunedView, without_default_tuning};
 use super::world::{cluster_named, cluster_ref, member_ref};
 use super::{ClusterRef, FindingView, ForcedView, MemberRef, MemberView, ScheduledView, SlotsView, World, finding};
 use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, EpochReason, Leadership, Lifecycle};
-use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::gateway::Reads;
+use pgstead_types::spec::{ClusterSpec, Tuning};
 use pgstead_types::{ClusterId, Epoch, OperationId, SnapshotId, Timeline};
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +56,7 @@ pub struct ClusterView {
     pub pause: Option<super::pause::PauseView>,
     #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
-    /// The Postgres settings that follow from the spec's `tuning`, with their reasons.
+    /// The Postgres settings that follow from the spec's `tuning`, with their reasons. If there are some and `spec` lacks that key, it is `ssd`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tuned: Vec<TunedView>,
     /// The chosen size, if the spec has `autoscale`.
@@ -167,6 +167,12 @@ pub struct PortsView {
 }
 
 impl ClusterView {
+    /// The spec with the default tuning, which the field `spec` leaves out.
+    pub fn tuned_spec(&self) -> ClusterSpec {
+        let default = (!self.tuned.is_empty()).then_some(Tuning::Ssd);
+        ClusterSpec { tuning: self.spec.tuning.or(default), ..self.spec.clone() }
+    }
+
     pub fn new(world: &World<'_>, cluster: &ClusterRecord) -> Self {
         let members: Vec<MemberView> =
             cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
@@ -198,7 +204,7 @@ impl ClusterView {
                 snapshot: forked.snapshot,
                 taken_at: forked.taken.to_string(),
             }),
-            spec: crate::apply::secrets::hidden(cluster.spec.clone()),
+            spec: without_default_tuning(crate::apply::secrets::hidden(cluster.spec.clone())),
             tuned: TunedView::all_of(&cluster.spec),
             reads: world.record.spans_regions(cluster).then(|| cluster.reads()),
             scaled: (!cluster.spec.autoscale.is_off()).then(|| ScaledView::new(cluster)),

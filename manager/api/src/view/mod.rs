@@ -136,6 +136,7 @@ pub use sync_set::{RpoState, RpoView, SyncSetView};
 pub use table_recovery::{RecoveredObjectView, RecoveredRowsView, RowSampleView, TableRecoveryView};
 pub use top::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 pub use tuning::TunedView;
+pub(crate) use tuning::without_default_tuning;
 pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};
 pub use volume::{VolumeState, VolumeView};

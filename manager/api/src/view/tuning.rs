@@ -1,8 +1,8 @@
 //! The settings that pgstead has chosen for a cluster, with their reasons.
 
 use crate::schema::ToSchema;
-use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::tuning::Tuned;
+use pgstead_types::spec::{ClusterSpec, Tuning};
 use serde::{Deserialize, Serialize};
 
 /// A Postgres setting that follows from the spec's `tuning`.
@@ -27,4 +27,10 @@ impl TunedView {
         };
         spec.tuned().into_iter().map(view).collect()
     }
+}
+
+/// The spec as the API shows it. The command lines of earlier releases refuse a spec with a key that they do not know, so the tuning that
+/// every new cluster gets is left out. Sent back without the key, the spec still means the same.
+pub(crate) fn without_default_tuning(spec: ClusterSpec) -> ClusterSpec {
+    ClusterSpec { tuning: spec.tuning.filter(|tuning| *tuning != Tuning::Ssd), ..spec }
 }

@@ -184,8 +184,8 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         facts.push(("subscriptions", super::backups::no_subscription_workers(&view.name)));
     }
     facts.extend(view.spec.names_resource_keys().then(|| ("resources", view.spec.resources_in_words().join(", "))));
-    facts.push(("tuning", tuning(&view.spec)));
-    facts.extend(memory(&view.spec).map(|text| ("memory", text)));
+    facts.push(("tuning", tuning(&view.tuned_spec())));
+    facts.extend(memory(&view.tuned_spec()).map(|text| ("memory", text)));
     if let Some(scheduled) = &view.scheduled {
         let to = scheduled.to.as_deref().unwrap_or("the closest standby");
         facts.push((

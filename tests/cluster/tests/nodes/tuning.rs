@@ -41,6 +41,11 @@ async fn a_new_cluster_is_tuned_and_its_own_settings_win() -> anyhow::Result<()>
     ensure!(bed.sql("app", SOME).await? == "2 lz4 on 1s");
     bed.expect_output("cluster show app", &["effective_io_concurrency", "An SSD serves", "replaces 1.1"]).await?;
 
+    // The command line of an earlier release would refuse a spec with the key.
+    for line in ["export", "cluster show app --output json"] {
+        ensure!(!bed.run_command(line).await?.contains("tuning"), "{line}");
+    }
+
     // A file that lacks the key leaves the tuning alone.
     fs::write(
         bed.folder().join("all.toml"),

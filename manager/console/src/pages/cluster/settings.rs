@@ -26,7 +26,7 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
         div.columns {
             div.stack {
                 (Card::new("Postgres settings").hint("the others have their defaults").aside(Button::Setting.show(&visit, cluster)).body(html! {
-                    (postgres_settings(&cluster.spec))
+                    (postgres_settings(&cluster.tuned_spec()))
                     footer.change { (command(&change)) }
                 }))
                 (Card::new("Versions").body(versions(cluster)))

@@ -100,14 +100,19 @@ async fn an_idle_cluster_has_samples_but_no_workload() -> anyhow::Result<()> {
     let bed = Bed::start_with(sampling_often(1)).await?;
     bed.create_cluster(&ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
     let client = bed.client()?;
-    let is_idle = async || {
+    let is_idle = |view: &DiagnosisView| {
+        let values =
+            |name: &str| Vec::from_iter(view.series.iter().filter(|it| it.name == name).flat_map(|it| &it.values));
+        view.answer.contains("little to do")
+            && values("active_sessions").iter().all(|value| **value == Some(0.0))
+            && values("host_cpu_percent").iter().all(|value| value.is_none())
+    };
+    let has_rested = async || {
         let since = pgstead_types::WallTime(pgstead_types::WallTime::now().0 - 20_000);
         match client.why("app", None, Some(since), None).await {
-            Ok(view) if view.answer.contains("little to do") && view.series[2].values.iter().all(Option::is_none) => {
-                Ok(())
-            }
+            Ok(view) if is_idle(&view) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     };
-    bed.wait_for("20 s have samples and no workload", SOON, is_idle).await
+    bed.wait_for("20 s have samples and no workload", SOON, has_rested).await
 }
