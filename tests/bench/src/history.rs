@@ -59,7 +59,7 @@ impl Deployment {
             .await?;
         let (connection, ca) = (bed.connection(CLUSTER).await?, bed.folder().join("ca.pem"));
         std::fs::write(&ca, &connection.ca_pem)?;
-        let url = connection.read_write.url.replace("sslrootcert=ca.pem", &format!("sslrootcert={}", ca.display()));
+        let url = connection.direct.url.replace("sslrootcert=ca.pem", &format!("sslrootcert={}", ca.display()));
         Ok(Self { bed, url })
     }
 

@@ -1,6 +1,6 @@
 //! Invents the workload of a shop. A migration has queued behind a lock 12 minutes ago, and an index was dropped 6 minutes ago.
 
-use crate::history::workload::{Blocker, CPU, HostLoad, PileUp, StatementLoad, Usual, Workload};
+use crate::history::workload::{Blocker, CPU, HostLoad, PileUp, SchemaChange, StatementLoad, Usual, Workload};
 use pgstead_types::WallTime;
 
 const MIGRATION: &str = "ALTER TABLE orders ADD COLUMN note text";
@@ -45,8 +45,13 @@ pub(super) fn invent(at: WallTime, step_seconds: u32) -> Workload {
         ..HostLoad::default()
     };
     if (720..760).contains(&ago_s) {
-        let session =
-            |pid, state: &str, text: &str| Blocker { pid, state: state.into(), wait: None, text: text.into() };
+        let session = |pid, state: &str, text: &str| Blocker {
+            pid,
+            state: state.into(),
+            wait: None,
+            application: "worker".into(),
+            text: text.into(),
+        };
         load.waits.add("Lock:relation", 13.0 * seconds);
         load.pile_up = Some(PileUp {
             blocked: 13,
@@ -57,7 +62,7 @@ pub(super) fn invent(at: WallTime, step_seconds: u32) -> Workload {
     }
     for (when_s, text) in [(710, MIGRATION), (360, "DROP INDEX orders_customer_id_idx")] {
         if (when_s..when_s + i64::from(step_seconds)).contains(&ago_s) {
-            load.changes.push((at, text.into()));
+            load.changes.push(SchemaChange { at, database: "app".into(), text: text.into() });
         }
     }
     load.rank_statements();

@@ -140,7 +140,7 @@ fn has_half(step: &Workload, seconds: f32) -> bool {
 }
 
 /// The statement that takes the largest part of the time, if that part is large.
-pub fn leading_statement(step: &Workload) -> Option<&StatementLoad> {
+fn leading_statement(step: &Workload) -> Option<&StatementLoad> {
     let is_large = |seconds: f32| step.per_second(seconds) >= BUSY_SESSIONS && seconds >= 0.4 * step.session_seconds();
     step.statements.first().filter(|statement| is_large(statement.seconds()))
 }
@@ -168,11 +168,13 @@ fn slowed(step: &Workload) -> impl Iterator<Item = &StatementLoad> {
     })
 }
 
+/// The statement that has become slower because it scans more.
+pub fn scanning_statement(step: &Workload) -> Option<&StatementLoad> {
+    slowed(step).find(|one| one.uses_more_pages(SLOWER) && one.per_call(one.blocks) >= Some(SCAN_BLOCKS_MIN))
+}
+
 fn more_pages(step: &Workload) -> Option<Cause> {
-    let statement = slowed(step).find(|statement| {
-        let usual = statement.usual.map_or(f32::INFINITY, |usual| usual.blocks_per_call);
-        statement.per_call(statement.blocks).is_some_and(|blocks| blocks >= SCAN_BLOCKS_MIN.max(SLOWER * usual))
-    })?;
+    let statement = scanning_statement(step)?;
     // A transaction that is as young as the statement's calls may be one of them.
     let is_held_back = step.old_transaction.as_ref().is_some_and(|old| {
         let call_ms = statement.total_ms / statement.calls;
@@ -315,7 +317,7 @@ pub(crate) mod tests {
 
     pub fn block(step: &mut Workload, wait: &str) {
         let (state, text) = ("idle in transaction".into(), "UPDATE orders SET paid = true".into());
-        let blocker = Blocker { pid: 398, state, wait: Some(wait.into()), text };
+        let blocker = Blocker { pid: 398, state, wait: Some(wait.into()), application: "worker".into(), text };
         step.pile_up = Some(PileUp { blocked: 13, waited_ms: 40_000.0, blocker, queue_head: None });
         step.waits.add("Lock:relation", 130.0);
     }

@@ -1,6 +1,6 @@
 //! Makes the answer to "why is it slow?" from the steps of a workload: the causes in order, and the tables and series behind them. Pure.
 
-use super::causes::{Cause, LOCKS, Telling, find_cause};
+use super::causes::{Cause, LOCKS, Telling, find_cause, scanning_statement};
 use super::figures::Figure;
 use super::grid::{FINE_SECONDS, Grid};
 use super::sentences::{Naming, Speaker, Tense, meaning_of, quoted, time};
@@ -9,15 +9,16 @@ use crate::view::{
     CauseView, ChangeKind, ChangeView, ComparedFigureView, FigureSeriesView, StatementLoadView, WaitView,
 };
 use pgstead_types::WallTime;
-use std::collections::BTreeMap;
+use pgstead_types::text::counted;
+use std::collections::{BTreeMap, BTreeSet};
 
 const CAUSES_MAX: usize = 3;
 const WAITS_MAX: usize = 8;
 const STATEMENTS_MAX: usize = 10;
-/// A cause that was there this recently still goes on. Two samples may be under way.
-const ONGOING_MS: i64 = 25_000;
+/// A statement with a smaller share of the time explains nothing.
+const PERCENT_MIN: f64 = 0.5;
 /// A change this shortly before a cause is named with it.
-const RELATED_MS: i64 = 5 * 60_000;
+const RELATED_MS: i64 = 2 * 60_000;
 
 /// A range of time as the nodes have kept it.
 pub(crate) struct Period {
@@ -31,6 +32,8 @@ pub(crate) struct Period {
 pub(crate) struct Change {
     pub at: WallTime,
     pub kind: ChangeKind,
+    /// `None` for a change of the whole cluster.
+    pub database: Option<String>,
     pub text: String,
 }
 
@@ -115,14 +118,33 @@ impl Period {
     }
 
     /// The most telling first. Among equals, the cause that has cost the most time leads, and one that goes on counts threefold.
-    pub fn causes(&self, changes: &[Change], subject: Subject<'_>, now: WallTime) -> Vec<CauseView> {
+    /// `latest` is the newest sample, if it is fresh. A long step says neither whether a cause goes on, nor shows one that has just begun.
+    pub fn causes(
+        &self,
+        changes: &[Change],
+        latest: Option<&Workload>,
+        subject: Subject<'_>,
+        now: WallTime,
+    ) -> Vec<CauseView> {
         let mut steps_of: BTreeMap<Cause, Vec<&Workload>> = BTreeMap::new();
         for step in &self.steps {
             find_cause(step).into_iter().for_each(|cause| steps_of.entry(cause).or_default().push(step));
         }
+        // A table stays bloated after the old transaction has ended.
+        let bloated = steps_of.get(&Cause::DeadRows).into_iter().flatten().filter_map(|step| scanning_statement(step));
+        for id in BTreeSet::from_iter(bloated.map(|statement| statement.id)) {
+            let mut aftermath = steps_of.remove(&Cause::MorePages(id)).unwrap_or_default();
+            let steps = steps_of.entry(Cause::DeadRows).or_default();
+            steps.append(&mut aftermath);
+            steps.sort_by_key(|step| step.at);
+        }
+        let present = latest.and_then(find_cause);
+        if let Some(cause) = present {
+            steps_of.entry(cause).or_insert_with(|| Vec::from_iter(latest));
+        }
         let rank = |(cause, steps): (Cause, Vec<&Workload>)| {
             let until = WallTime(steps.last().map_or(0, |last| last.at.0) + self.step_ms()).min(now);
-            let tense = if now.0 - until.0 <= ONGOING_MS { Tense::Present } else { Tense::Past };
+            let tense = if present == Some(cause) { Tense::Present } else { Tense::Past };
             let telling = match cause.telling() {
                 Telling::Standing if 2 * steps.len() < self.grid.steps as usize => Telling::Change,
                 telling => telling,
@@ -135,7 +157,7 @@ impl Period {
         ranked.sort_by(|one, other| other.0.cmp(&one.0).then(other.1.total_cmp(&one.1)));
         // An ordinary description adds nothing to another cause.
         let kept = ranked.iter().enumerate().filter(|(index, one)| *index == 0 || one.0 != Telling::Ordinary);
-        kept.take(CAUSES_MAX).map(|(_, one)| one.2.view(changes, subject, self.step_ms())).collect()
+        kept.take(CAUSES_MAX).map(|(_, one)| one.2.view(changes, subject, self.grid)).collect()
     }
 }
 
@@ -148,20 +170,34 @@ struct Episode {
 }
 
 impl Episode {
-    fn view(&self, changes: &[Change], subject: Subject<'_>, step_ms: i64) -> CauseView {
+    /// Such as `It began right after X`. A cause in the first step may be much older than any listed change.
+    fn hint(&self, changes: &[Change], grid: Grid) -> Option<String> {
+        let (began, step_ms) = (self.load.at, i64::from(grid.step_seconds) * 1000);
+        // A migration that was blocked ends after its pile-up.
+        if began <= grid.from || self.cause.telling() == Telling::Ordinary || matches!(self.cause, Cause::Blocked(_)) {
+            return None;
+        }
+        let database = self.load.statements.first().map(|statement| &statement.database);
+        let near = (began.0 - RELATED_MS.max(step_ms))..(began.0 + step_ms);
+        let is_related = |change: &&Change| {
+            near.contains(&change.at.0) && change.database.as_ref().is_none_or(|changed| Some(changed) == database)
+        };
+        let mut related = changes.iter().filter(is_related).rev();
+        let (last, others) = (related.next()?, related.count());
+        let lead = match began.0 - last.at.0 {
+            _ if step_ms > RELATED_MS => "around the time of".to_string(),
+            ms if ms > step_ms => format!("{} after", time(ms as f32)),
+            _ => "right after".to_string(),
+        };
+        let others = (others > 0).then(|| format!(" and {}", counted(others, "earlier change", "earlier changes")));
+        Some(format!("It began {lead} {}{}", last.in_words(), others.unwrap_or_default()))
+    }
+
+    fn view(&self, changes: &[Change], subject: Subject<'_>, grid: Grid) -> CauseView {
         let Self { cause, load, until, tense } = self;
         let speaker = Speaker { load, naming: Naming::ByText, tense: *tense };
-        let mut sentence = capitalised(&speaker.sentence(*cause));
-        // A migration that was blocked ends after its pile-up.
-        let may_follow_change = cause.telling() != Telling::Ordinary && !matches!(cause, Cause::Blocked(_));
-        let near = (load.at.0 - RELATED_MS)..(load.at.0 + step_ms);
-        if let Some(change) = changes.iter().rfind(|change| may_follow_change && near.contains(&change.at.0)) {
-            let lead = match load.at.0 - change.at.0 {
-                ms if ms > step_ms => time(ms as f32),
-                _ => "right".to_string(),
-            };
-            sentence += &format!(". It began {lead} after {}", change.in_words());
-        }
+        let hint = self.hint(changes, grid).map(|hint| format!(". {hint}"));
+        let sentence = capitalised(&speaker.sentence(*cause)) + &hint.unwrap_or_default();
         let Subject { cluster, member } = subject;
         let target = member.map_or_else(|| cluster.to_string(), |member| format!("--member {member} {cluster}"));
         CauseView {
@@ -177,7 +213,12 @@ impl Episode {
 /// The statements that have changed the schema or the planner's statistics.
 pub(crate) fn schema_changes(steps: &[Workload]) -> impl Iterator<Item = Change> {
     let all = steps.iter().flat_map(|step| &step.changes);
-    all.map(|(at, text)| Change { at: *at, kind: ChangeKind::Schema, text: quoted(text) })
+    all.map(|one| Change {
+        at: one.at,
+        kind: ChangeKind::Schema,
+        database: Some(one.database.clone()),
+        text: quoted(&one.text),
+    })
 }
 
 impl Change {
@@ -236,7 +277,7 @@ impl<'a> Total<'a> {
             StatementLoadView {
                 query_id: one.id.1.to_string(),
                 database: one.database.clone(),
-                text: one.text.clone(),
+                text: if one.text.is_empty() { format!("(queryid {})", one.id.1) } else { one.text.clone() },
                 percent: rounded(100.0 * one.seconds() / all),
                 main_wait: one.waits.longest_first().first().map(|(event, _)| event.to_string()),
                 calls_per_second: self.rate(one.calls),
@@ -248,7 +289,7 @@ impl<'a> Total<'a> {
                 yesterday_mean_ms: earlier.and_then(|then| then.per_call(then.total_ms)).map(rounded),
             }
         };
-        self.load.statements.iter().take(STATEMENTS_MAX).map(view).collect()
+        self.load.statements.iter().take(STATEMENTS_MAX).map(view).filter(|one| one.percent >= PERCENT_MIN).collect()
     }
 
     fn figures(&self) -> impl Iterator<Item = Named> {
@@ -288,6 +329,7 @@ mod tests {
     use super::*;
     use crate::history::causes::tests::{block, calm, slow_down};
     use crate::history::figures::FIGURES;
+    use crate::history::workload::{OldTransaction, SchemaChange};
 
     const NOW: WallTime = WallTime(900_000);
     const APP: Subject = Subject { cluster: "app", member: None };
@@ -306,7 +348,7 @@ mod tests {
             20..24 => block(step, "ClientRead"),
             _ => step.logins = 500.0,
         });
-        let causes = period.causes(&[], APP, NOW);
+        let causes = period.causes(&[], period.steps.last(), APP, NOW);
         assert_eq!(Vec::from_iter(causes.iter().map(|cause| cause.code.as_str())), ["blocked", "reconnects"]);
         assert_eq!(causes[0].sentence, "One idle transaction (pid 398) blocked 13 sessions for 40 s.");
         assert!(causes[0].until.is_some() && causes[1].until.is_none());
@@ -315,20 +357,48 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_names_the_change_just_before_it_and_no_later_one() {
-        let period = period(|number, step| {
-            if [57, 70].contains(&number) {
-                step.changes.push((step.at, format!("DROP INDEX number_{number}")));
-            }
-            if number >= 60 {
-                slow_down(step, 50.0, 500.0);
-            }
-        });
-        let causes = period.causes(&Vec::from_iter(schema_changes(&period.steps)), APP, NOW);
+    fn a_cause_names_only_a_change_just_before_it_in_its_database_and_none_if_it_is_older_than_the_range() {
+        let sentence = |slow_from| {
+            let period = period(|number, step| {
+                for (_, database) in
+                    [(0, "app"), (57, "app"), (59, "other"), (70, "app")].iter().filter(|it| it.0 == number)
+                {
+                    let text = format!("DROP INDEX number_{number}");
+                    step.changes.push(SchemaChange { at: step.at, database: database.to_string(), text });
+                }
+                if number >= slow_from {
+                    slow_down(step, 50.0, 500.0);
+                }
+            });
+            period.causes(&Vec::from_iter(schema_changes(&period.steps)), None, APP, NOW).remove(0).sentence
+        };
         assert!(
-            causes[0].sentence.ends_with("instead of 4. It began 30 s after `DROP INDEX number_57`."),
-            "{causes:?}"
+            sentence(60).ends_with("instead of 4. It began 30 s after `DROP INDEX number_57`."),
+            "{}",
+            sentence(60)
         );
+        assert!(sentence(0).ends_with("instead of 4."), "{}", sentence(0));
+    }
+
+    #[test]
+    fn the_bloat_that_an_old_transaction_leaves_counts_for_it() {
+        let old = OldTransaction { pid: 9, database: "app".into(), age_ms: 9e4, xids: 5000 };
+        let period = period(|number, step| {
+            slow_down(step, 50.0, 500.0);
+            step.old_transaction = (number < 3).then(|| old.clone());
+        });
+        assert_eq!(Vec::from_iter(period.causes(&[], None, APP, NOW).into_iter().map(|it| it.code)), ["dead_rows"]);
+    }
+
+    #[test]
+    fn only_the_newest_sample_says_what_goes_on() {
+        let (mut period, mut latest) = (period(|_, step| block(step, "ClientRead")), calm());
+        period.steps.drain(..89);
+        slow_down(&mut latest, 50.0, 500.0);
+        let causes = period.causes(&[], Some(&latest), APP, NOW);
+        let goes_on = Vec::from_iter(causes.iter().map(|cause| (cause.code.as_str(), cause.until.is_none())));
+        assert_eq!(goes_on, [("more_pages", true), ("blocked", false)]);
+        assert!(!causes[1].remedy.contains("cancel") && causes[1].remedy.contains("`worker` that ran `UPDATE orders"));
     }
 
     #[test]
@@ -337,7 +407,7 @@ mod tests {
         period.steps.truncate(1);
         period.series[0].1[2] = None;
         assert_eq!(period.charts(NOW)[0].values[..3], [Some(0.1), Some(0.0), None]);
-        assert!(period.causes(&[], APP, NOW).is_empty());
+        assert!(period.causes(&[], None, APP, NOW).is_empty());
     }
 
     #[test]

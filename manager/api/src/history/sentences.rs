@@ -1,6 +1,6 @@
 //! Says a cause in one sentence with its evidence, and gives its remedy. Pure.
 
-use super::causes::{Cause, LOCKS, most_waiting};
+use super::causes::{Cause, LOCKS, most_waiting, scanning_statement};
 use super::workload::{Blocker, CPU, StatementId, StatementLoad, Workload};
 use pgstead_types::Bytes;
 use pgstead_types::text::counted;
@@ -117,7 +117,10 @@ impl Speaker<'_> {
         let sessions = |events| number(load.per_second(load.waits.seconds_in(events)));
         match cause {
             Cause::Blocked(_) => self.pile_up(),
-            Cause::DeadRows => self.old_transaction() + &self.slowdown(),
+            Cause::DeadRows => {
+                let victim = scanning_statement(load).map(|one| self.of_statement(Cause::Slower(one.id), one.id));
+                self.old_transaction() + &victim.map(|text| format!(", so {text}")).unwrap_or_default()
+            }
             Cause::MorePages(id)
             | Cause::TempFiles(id)
             | Cause::NewStatement(id)
@@ -186,7 +189,8 @@ impl Speaker<'_> {
 
     fn busy(&self) -> String {
         let sessions = number(self.load.per_second(self.load.session_seconds()));
-        let start = format!("nothing stands out: {sessions} sessions {} active on average", self.verb("are", "were"));
+        let start =
+            format!("nothing stands out: the mean number of active sessions {} {sessions}", self.verb("is", "was"));
         match self.load.waits.longest_first().first() {
             Some((event, seconds)) => {
                 format!(
@@ -218,6 +222,27 @@ impl Speaker<'_> {
         });
         let (blocked, sessions) = (self.verb("has blocked", "blocked"), counted(pile.blocked, "session", "sessions"));
         format!("{blocker} {blocked} {sessions} for {}{}", time(pile.waited_ms), queue.unwrap_or_default())
+    }
+
+    /// Tells the reader which code to look for.
+    fn prevention_of_pile_up(&self) -> String {
+        let pile = self.load.pile_up.clone().unwrap_or_default();
+        let Blocker { state, application, text, .. } = pile.blocker;
+        let owner = if application.is_empty() {
+            String::new()
+        } else {
+            format!(" of the application {}", quoted(&application))
+        };
+        let code = format!("find the code{owner} that ran {}", quoted(&text));
+        let prevention = match state.as_str() {
+            "idle" => format!("To prevent it, {code}, and let it release its advisory lock."),
+            "active" => format!("To prevent it, {code}, and let it work in smaller transactions."),
+            _ if text.is_empty() => "To prevent it, take such locks at another time.".to_string(),
+            _ => format!(
+                "To prevent it, {code}, and let it commit sooner. `idle_in_transaction_session_timeout` ends such sessions."
+            ),
+        };
+        prevention + if pile.queue_head.is_some() { " A migration should set `lock_timeout`." } else { "" }
     }
 
     pub fn old_transaction(&self) -> String {
@@ -268,17 +293,14 @@ impl Speaker<'_> {
     pub fn remedy(&self, cause: Cause, cluster: &str, target: &str) -> String {
         let end = |pid: u32| match self.tense {
             Tense::Present => format!(
-                "`pgstead queries cancel {target} {pid} --end` ends that session, and rolls its transaction back. "
+                "`pgstead queries cancel {target} {pid} --end` ends that session, and rolls back any open transaction. "
             ),
             Tense::Past => String::new(),
         };
         let explain = "Read its plan with `EXPLAIN (ANALYZE, BUFFERS)`.";
         match cause {
             Cause::Blocked(0) => "Find it in `pg_prepared_xacts`, and run `COMMIT PREPARED` or `ROLLBACK PREPARED`.".into(),
-            Cause::Blocked(pid) => format!(
-                "{}To prevent it, keep transactions short, set `lock_timeout` in migrations, and set `idle_in_transaction_session_timeout`.",
-                end(pid)
-            ),
+            Cause::Blocked(pid) => end(pid) + &self.prevention_of_pile_up(),
             Cause::DeadRows => format!(
                 "{}Vacuum cleans up once it has ended. To prevent it, set `idle_in_transaction_session_timeout`, and run long reports on a standby.",
                 end(self.load.old_transaction.as_ref().map_or(0, |old| old.pid))
@@ -291,7 +313,7 @@ impl Speaker<'_> {
                 "Check the standbys and the network to them with `pgstead member list --cluster {cluster}`. Fewer, larger transactions wait less often."
             ),
             Cause::SlowDisk => format!("Look for other work on the disk with `pgstead top`, and for I/O limits in `pgstead cluster show {cluster}`."),
-            Cause::HotRows => "Lock those rows as late in the transaction as you can, or spread the changes over more rows. A queue needs `SKIP LOCKED`.".into(),
+            Cause::HotRows => "Take those locks as late in the transaction as you can, or spread the changes over more rows. A queue of jobs needs `SKIP LOCKED`.".into(),
             Cause::TempFiles(_) => format!("{explain} Let it sort or join fewer rows, or give it more memory with `SET LOCAL work_mem`."),
             Cause::NewStatement(_) => format!("Look for a new release or a report. {explain} It may need an index."),
             Cause::Surge(_) => "Look for a query in a loop, for retries without a pause, or for a cache that has failed.".into(),

@@ -31,7 +31,9 @@ pub struct Workload {
     pub statements: Vec<StatementLoad>,
     /// Whether `pg_stat_statements` was read. Without it, statements have only their sampled time.
     pub has_counters: bool,
-    /// The execution time of all statements that have a usual time, and what it would usually have been.
+    /// Postgres has refused the texts. One statement with bytes that are not UTF-8 makes it refuse all.
+    pub lacks_texts: bool,
+    /// The execution time of all statements that have a usual time and use about their usual pages, and what it would usually have been.
     pub executed_ms: f32,
     pub usually_ms: f32,
     pub logins: f32,
@@ -45,7 +47,15 @@ pub struct Workload {
     pub pile_up: Option<PileUp>,
     pub old_transaction: Option<OldTransaction>,
     /// The statements that have changed the schema or the planner's statistics.
-    pub changes: Vec<(WallTime, String)>,
+    pub changes: Vec<SchemaChange>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SchemaChange {
+    pub at: WallTime,
+    pub database: String,
+    pub text: String,
 }
 
 /// Means over the step. CPU is counted in processors.
@@ -116,6 +126,8 @@ pub struct Blocker {
     /// As in `pg_stat_activity`. For a process that is no client, its kind.
     pub state: String,
     pub wait: Option<String>,
+    pub application: String,
+    /// Its running statement, or its last one.
     pub text: String,
 }
 
@@ -163,6 +175,13 @@ impl StatementLoad {
 
     pub fn per_call(&self, total: f32) -> Option<f32> {
         (self.calls > 0.0).then(|| total / self.calls)
+    }
+
+    /// Whether a call uses `factor` times its usual pages.
+    pub fn uses_more_pages(&self, factor: f32) -> bool {
+        self.usual
+            .zip(self.per_call(self.blocks))
+            .is_some_and(|(usual, blocks)| blocks >= factor * usual.blocks_per_call)
     }
 
     fn add(&mut self, other: &Self) {
@@ -232,6 +251,7 @@ impl Workload {
             }
         }
         self.has_counters |= other.has_counters;
+        self.lacks_texts |= other.lacks_texts;
         self.executed_ms += other.executed_ms;
         self.usually_ms += other.usually_ms;
         self.logins += other.logins;

@@ -9,11 +9,11 @@ use crate::events::{EventFilter, read_last};
 use crate::extract::{Asked, Params};
 use crate::history::diagnosis::{Change, Period, Subject, Total, schema_changes};
 use crate::history::grid::{COARSE_KEPT_SECONDS, COARSE_SECONDS, Grid};
-use crate::history::workload::FINE_KEPT_SECONDS;
+use crate::history::workload::{FINE_KEPT_SECONDS, Workload};
 use crate::problem::{Code, Problem};
 use crate::routing::route;
 use crate::schema::IntoParams;
-use crate::view::{ChangeKind, DiagnosisView, MemberRef};
+use crate::view::{ChangeKind, DiagnosisView, EventView, MemberRef};
 use axum::Json;
 use axum::extract::State;
 use http::request::Parts;
@@ -24,11 +24,13 @@ use std::time::Duration;
 const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
 const RANGE_MS_DEFAULT: i64 = 15 * MINUTE_MS;
-/// A node reads and adds up every step of the range.
+/// A node reads and adds up every step of the range. A client that computes `since` by its own clock gets a minute more.
 const RANGE_MS_MAX: i64 = 2 * DAY_MS;
 const STEPS_MAX: i64 = 120;
 /// A change before the range can explain a cause at its start.
 const CHANGES_BEFORE_MS: i64 = 5 * MINUTE_MS;
+/// The newest sample is at most this old, unless the member is idle.
+const FRESH_MS: i64 = 15_000;
 const CHANGES_MAX: usize = 20;
 /// The series that are compared with yesterday's.
 const COMPARED: [&str; 7] = [
@@ -61,7 +63,7 @@ impl WhyParams {
             format!("until ({until}) is more than 14 days ago; the history keeps nothing that old")
         } else if since > until {
             format!("since ({since}) is after the end of the range ({until}); expected an earlier time")
-        } else if until.0.saturating_sub(since.0) > RANGE_MS_MAX {
+        } else if until.0.saturating_sub(since.0) > RANGE_MS_MAX + MINUTE_MS {
             format!("the range from {since} is longer than 48 hours; expected a later since, or an earlier until")
         } else {
             return Ok((since, until));
@@ -96,11 +98,26 @@ async fn recorded_changes(app: &App, caller: &Caller, cluster: ClusterId, since:
         kinds: kinds.iter().map(EventKind::to_string).collect(),
     };
     let read = read_last(&**app, &filter, 1000, None, Some(since)).await;
-    let change = |event: crate::view::EventView| {
+    let change = |event: EventView| {
         let kind = if event.kind == EventKind::LeaderConfirmed { ChangeKind::Leader } else { ChangeKind::Settings };
-        Some(Change { at: WallTime::parse(&event.at).ok()?, kind, text: event.message })
+        Some(Change { at: WallTime::parse(&event.at).ok()?, kind, database: None, text: event.message })
     };
-    read.into_iter().flat_map(|view| view.events).filter_map(change).collect()
+    let is_first_leader = |event: &EventView| {
+        event.kind == EventKind::LeaderConfirmed && event.data.as_ref().is_some_and(|data| data.epoch == Some(1))
+    };
+    read.into_iter().flat_map(|view| view.events).filter(|event| !is_first_leader(event)).filter_map(change).collect()
+}
+
+/// What the answer lacks.
+fn notes(load: &Workload, cluster: &str) -> Vec<String> {
+    let lack = if load.seconds > 0.0 && !load.has_counters {
+        "pg_stat_statements was not read, so the answer has no calls, no usual times and no changes of the schema."
+    } else if load.lacks_texts {
+        "Postgres did not give the texts of some statements, so changes of the schema may be missing too."
+    } else {
+        return Vec::new();
+    };
+    vec![format!("{lack} `pgstead queries {cluster} --top` says why.")]
 }
 
 /// Why a cluster is or was slow: the causes with their remedies, the waits, the statements, and the differences from the day before.
@@ -136,10 +153,15 @@ async fn why(
     changes.extend(schema_changes(&before).filter(|change| change.at < from).chain(schema_changes(&period.steps)));
     changes.retain(|change| change.at < end);
     changes.sort_by_key(|change| change.at);
+    let latest = match now.0 - until.0 < FRESH_MS {
+        true => search.workload(member.as_ref(), grid_of(WallTime(now.0 - FRESH_MS), now, now)?).await.pop(),
+        false => None,
+    };
     note_read(&app, &parts, search.cluster.id, Read::Workload).await;
 
     let cluster = search.cluster.name.as_str();
-    let causes = period.causes(&changes, Subject { cluster, member: member.as_ref().map(|it| it.name.as_str()) }, now);
+    let subject = Subject { cluster, member: member.as_ref().map(|it| it.name.as_str()) };
+    let causes = period.causes(&changes, latest.as_ref(), subject, now);
     let (total, yesterday) = (Total::of(&period, now), Total::of(&yesterday, now));
     let answer = match causes.first() {
         Some(cause) => &cause.sentence,
@@ -148,11 +170,6 @@ async fn why(
         }
         None => "Postgres had little to do, so any delay arose in the application or on the way to the database.",
     };
-    let lacks_counters = !period.steps.is_empty() && !total.load.has_counters;
-    let note = format!(
-        "pg_stat_statements was not read, so the answer has no calls, no usual times and no changes of the schema. \
-         `pgstead queries {cluster} --top` says what is missing."
-    );
     Ok(Json(DiagnosisView {
         from: from.to_string(),
         until: end.to_string(),
@@ -163,7 +180,7 @@ async fn why(
         figures: total.compared_with(&yesterday),
         series: period.charts(now),
         changes: changes[changes.len().saturating_sub(CHANGES_MAX)..].iter().map(Change::view).collect(),
-        notes: Vec::from_iter(lacks_counters.then_some(note)),
+        notes: notes(&total.load, cluster),
         causes,
         member,
         incomplete_nodes: search.incomplete_nodes(),

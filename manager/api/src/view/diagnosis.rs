@@ -68,7 +68,7 @@ pub struct StatementLoadView {
     /// The `queryid` of `pg_stat_statements`, as text. A statement without one has a checksum of its text.
     pub query_id: String,
     pub database: String,
-    /// A long text loses its middle, and passwords are masked. A statement that was only seen running has its literals.
+    /// A long text loses its middle, and passwords are masked. A statement that was only seen running keeps its numbers.
     pub text: String,
     /// Its share of the active sessions' time.
     pub percent: f64,

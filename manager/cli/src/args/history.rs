@@ -67,9 +67,9 @@ pub struct WhyArgs {
     #[arg(long, value_name = "MEMBER")]
     pub member: Option<String>,
     /// Begin at an age such as 2h, a date or a time, at most 48 hours before the end [default: 15 minutes before the end]
-    #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
+    #[arg(long, value_name = "TIME", value_parser = super::since::parse_past)]
     pub since: Option<WallTime>,
     /// End at an age, a date or a time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = super::since::parse)]
+    #[arg(long, value_name = "TIME", value_parser = super::since::parse_past)]
     pub until: Option<WallTime>,
 }

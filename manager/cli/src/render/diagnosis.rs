@@ -28,10 +28,12 @@ fn figure(unit: &str, value: Option<f64>) -> String {
     }))
 }
 
-fn cause(cause: &CauseView) -> String {
+/// A cause in the first step of the range may have begun earlier.
+fn cause(cause: &CauseView, range_from: &str) -> String {
+    let from = moment(&cause.from) + if cause.from == range_from { " or earlier" } else { "" };
     let when = match &cause.until {
-        Some(until) => format!("from {} to {} UTC", moment(&cause.from), clock(until)),
-        None => format!("since {} UTC, and it goes on", moment(&cause.from)),
+        Some(until) => format!("from {from} to {}, in UTC", clock(until)),
+        None => format!("since {from}, in UTC, and it goes on"),
     };
     format!("{}\n  When: {when}\n  What to do: {}", one_line(&cause.sentence), one_line(&cause.remedy))
 }
@@ -66,7 +68,7 @@ fn change(change: &ChangeView) -> Vec<String> {
 }
 
 pub fn diagnosis(view: &DiagnosisView, width: u16) -> String {
-    let mut parts = Vec::from_iter(view.causes.iter().map(cause));
+    let mut parts = Vec::from_iter(view.causes.iter().map(|one| cause(one, &view.from)));
     if parts.is_empty() {
         parts.push(one_line(&view.answer));
     }

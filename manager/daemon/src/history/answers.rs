@@ -4,11 +4,12 @@ use super::handle::{History, subject_of};
 use super::series::{self, During};
 use super::{log_copy, server_log, workload};
 use pgstead_api::history::figures::{self, FIGURE_COUNT};
-use pgstead_api::history::grid::{Grid, STEPS_MAX};
+use pgstead_api::history::grid::{COARSE_SECONDS, Grid, STEPS_MAX};
 use pgstead_api::history::messages::{
     Answer, Holding, LogPage, LogPart, MemberSeries, MemberWorkload, Question, Subject,
 };
-use pgstead_types::{ClusterId, MemberId};
+use pgstead_api::history::workload::Workload;
+use pgstead_types::{ClusterId, MemberId, WallTime};
 use std::collections::BTreeSet;
 use std::io;
 
@@ -49,6 +50,21 @@ impl History {
             }
         }
         Ok(answer)
+    }
+
+    /// The steps that a cluster's leaders had shortly before `at`, oldest first, as far as this node has them.
+    pub(super) async fn last_workload_of(&self, cluster: ClusterId, at: WallTime) -> Vec<Workload> {
+        let from = WallTime(at.0 - i64::from(COARSE_SECONDS) * 3000);
+        let read = move |history: &History| {
+            let grid = Grid { from, step_seconds: COARSE_SECONDS, steps: 4 };
+            let held = history.store.holdings(|one| one.cluster == cluster);
+            let directories = held.iter().map(|one| history.store.directory_of(one.subject.member));
+            let mut steps =
+                Vec::from_iter(directories.flat_map(|it| workload::files::read(&it, grid, |step| step.leads)));
+            steps.sort_by_key(|step| step.at);
+            Ok(steps)
+        };
+        self.read(read).await.unwrap_or_default()
     }
 
     /// Includes this node's members that were never sampled. The log of a Postgres that cannot start is the most wanted one.

@@ -262,8 +262,8 @@ impl Turn {
             standbys_needed: self.standbys_needed,
             extension: self.extension,
         };
-        let ((step, findings), Subject { cluster, member, .. }) =
-            (workload.end_step(moment).await, self.subject.clone());
+        let Subject { cluster, member, .. } = self.subject;
+        let (step, findings) = workload.end_step(moment, self.history.last_workload_of(cluster, self.at)).await;
         let placed = |finding: Finding| finding.on_cluster(cluster).on_member(member);
         self.history.memory().findings.insert(member, findings.into_iter().map(placed).collect());
         let Some(step) = step else { return };

@@ -49,6 +49,8 @@ const SUPERUSERS: &[(u16, &str, &str)] = &[
     (15, "session_preload_libraries", ""),
     // `pg_stat_statements` would show verifiers in `ALTER ROLE` to monitoring roles. Without that library the name is a placeholder.
     (15, "pg_stat_statements.track_utility", "off"),
+    // pgstead's checks would stand among the clients' statements.
+    (15, "pg_stat_statements.track", "none"),
     // pgaudit would log every probe. PostGIS also refuses to be installed while pgaudit logs.
     (15, "pgaudit.log", "none"),
     (17, "event_triggers", "off"),

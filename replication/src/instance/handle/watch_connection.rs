@@ -12,9 +12,8 @@ use std::time::Duration;
 /// The limit for a call, with its login and its wait for an earlier call.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Postgres cancels a slow statement. Watching stays out of the server log and out of `pg_stat_statements`.
-const SETTINGS: &[(&str, &str)] =
-    &[("statement_timeout", "2s"), ("log_min_error_statement", "panic"), ("pg_stat_statements.track", "none")];
+/// Postgres cancels a slow statement. Watching stays out of the server log.
+const SETTINGS: &[(&str, &str)] = &[("statement_timeout", "2s"), ("log_min_error_statement", "panic")];
 
 impl Instance {
     /// Runs the statements in `text` as the superuser, and returns the first column of every row. It returns within 2 s. The session's

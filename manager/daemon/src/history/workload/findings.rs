@@ -32,15 +32,16 @@ fn speaker(load: &Workload) -> Speaker<'_> {
 }
 
 /// The finding for a cause that lasts. A database that merely uses the CPUs that it has gets none.
-fn code_of(cause: Cause, load: &Workload) -> Option<FindingCode> {
+fn finding_for(cause: Cause, load: &Workload) -> Option<Finding> {
+    let message = || speaker(load).sentence(cause);
     let host = load.host;
     let others = host.cpu_used.zip(host.cpu_of_member).map(|(used, own)| used - own);
     let is_starved = load.slowdown() >= Some(2.0) || others.zip(host.cpus).is_some_and(|(used, all)| used >= 0.8 * all);
     match cause {
-        Cause::MorePages(_) | Cause::Slower(_) => Some(FindingCode::StatementSlower),
-        Cause::DeadRows => Some(FindingCode::OldTransaction),
-        Cause::HostCpu | Cause::CpuLimit if is_starved => Some(FindingCode::ShortOfCpu),
-        Cause::SlowDisk => Some(FindingCode::ShortOfDisk),
+        Cause::MorePages(_) | Cause::Slower(_) => Some(Finding::warning(FindingCode::StatementSlower, message())),
+        Cause::DeadRows => Some(Finding::warning(FindingCode::OldTransaction, message())),
+        Cause::HostCpu | Cause::CpuLimit if is_starved => Some(Finding::warning(FindingCode::ShortOfCpu, message())),
+        Cause::SlowDisk => Some(Finding::warning(FindingCode::ShortOfDisk, message())),
         _ => None,
     }
 }
@@ -49,10 +50,10 @@ impl Troubles {
     /// Takes each sample in turn. An idle one is an empty workload.
     pub fn note(&mut self, sample: &Workload) -> Vec<Finding> {
         let cause = find_cause(sample);
-        self.follow(cause.filter(|cause| code_of(*cause, sample).is_some()), sample);
+        self.follow(cause.filter(|cause| finding_for(*cause, sample).is_some()), sample);
         let mut found = Vec::new();
         if let Some(Streak { cause, load, samples: SAMPLES_MIN.., .. }) = &self.streak {
-            found.extend(code_of(*cause, load).map(|code| Finding::warning(code, speaker(load).sentence(*cause))));
+            found.extend(finding_for(*cause, load));
         }
         let is_large =
             sample.pile_up.as_ref().is_some_and(|it| it.blocked >= BLOCKED_MIN && it.waited_ms >= BLOCKED_MS_MIN);

@@ -40,6 +40,7 @@ fn session(backend: &BackendSeen) -> Blocker {
         pid: backend.pid,
         state: backend.state.clone(),
         wait: backend.wait.clone(),
+        application: kept_form(&backend.application),
         text: kept_form(&backend.text),
     }
 }

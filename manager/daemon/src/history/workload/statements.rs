@@ -4,7 +4,7 @@ use super::level::{Learning, Level};
 use super::texts::{changes_schema, kept_form};
 use crate::history::ring::checksum;
 use pgstead_api::history::causes::{SLOWER, SURGE};
-use pgstead_api::history::workload::{StatementLoad, Usual, Workload};
+use pgstead_api::history::workload::{SchemaChange, StatementLoad, Usual, Workload};
 use pgstead_replication::instance::{ActiveGroup, StatementCounters, StatementKey, StatementText};
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
@@ -14,6 +14,8 @@ use std::time::Duration;
 const COST: Learning = Learning { weight_min: 10.0, unusual: SLOWER, horizon_seconds: 86_400.0 };
 /// The rate is weighed by steps. Traffic changes with the time of day.
 const RATE: Learning = Learning { weight_min: 2.0, unusual: SURGE, horizon_seconds: 1800.0 };
+/// The weight of an inherited cost. It soon gives way to this host's own, unless those are unusual.
+const INHERITED_CALLS: f32 = 100.0;
 const NEW_FOR: Duration = Duration::from_secs(1800);
 /// After a start or a promotion, every statement appears within this many steps. Those are not new.
 const SETTLING_STEPS: u32 = 2;
@@ -40,6 +42,8 @@ pub struct Statements {
     /// The steps that had statements.
     steps: u32,
     has_read_counters: bool,
+    /// What was usual before this member led, or before this daemon started.
+    inherited: BTreeMap<StatementKey, Usual>,
 }
 
 /// The statements of the step that is being made.
@@ -76,7 +80,18 @@ fn growth_of(before: Option<StatementCounters>, now: StatementCounters) -> Optio
 impl Statements {
     fn entry(&mut self, key: StatementKey, now: Tick) -> &mut Known {
         let appeared = (self.steps >= SETTLING_STEPS).then_some(now);
-        self.known.entry(key).or_insert_with(|| Known { appeared, ..Known::default() })
+        self.known.entry(key).or_insert_with(|| {
+            let Some(usual) = self.inherited.remove(&key) else { return Known { appeared, ..Known::default() } };
+            let (mut known, calls) = (Known::default(), INHERITED_CALLS);
+            known.learn_cost(calls, usual.call_ms * calls, usual.blocks_per_call * calls, 0.0);
+            known
+        })
+    }
+
+    /// Takes the usual costs from the cluster's last steps, oldest first. Otherwise a switchover would seem to cure a slow statement.
+    pub fn inherit(&mut self, steps: &[Workload]) {
+        let statements = steps.iter().flat_map(|step| &step.statements);
+        self.inherited = statements.filter_map(|one| Some((StatementKey(one.id.0, one.id.1), one.usual?))).collect();
     }
 
     /// The first reading has no growth. It gives the usual costs instead, because Postgres keeps its counters through a restart.
@@ -158,9 +173,10 @@ fn note_calls(known: &mut Known, load: &StatementLoad, step: &mut Workload, now:
     let is_continuous = before.is_some_and(|(number, _)| number + 1 == now.0);
     // An application that creates and drops a table all the time changes nothing.
     if known.changes_schema && !is_continuous && load.calls <= 2.0 {
-        step.changes.push((step.at, load.text.clone()));
+        step.changes.push(SchemaChange { at: step.at, database: load.database.clone(), text: load.text.clone() });
     }
-    if let Some(usual) = load.usual {
+    // A bad plan says nothing about the speed of the host.
+    if let Some(usual) = load.usual.filter(|_| !load.uses_more_pages(SLOWER)) {
         step.executed_ms += load.total_ms;
         step.usually_ms += usual.call_ms * load.calls;
     }
@@ -214,6 +230,16 @@ mod tests {
     }
 
     #[test]
+    fn a_new_leader_knows_what_was_usual_on_the_old_one() {
+        let (mut old, mut new) = (Statements::default(), Statements::default());
+        step(&mut old, 0, &[(1, 100.0, 100.0)]);
+        new.inherit(&[step(&mut old, 10, &[(1, 200.0, 5100.0)])]);
+        step(&mut new, 20, &[(1, 100.0, 5000.0)]);
+        let usual = step(&mut new, 30, &[(1, 200.0, 10_000.0)]).statements[0].usual.unwrap();
+        assert!((usual.call_ms - 1.0).abs() < 0.01, "{usual:?}");
+    }
+
+    #[test]
     fn a_reset_gives_no_growth_and_forgotten_statements_leave_the_memory() {
         let mut statements = Statements::default();
         step(&mut statements, 0, &[(1, 500.0, 500.0), (2, 5.0, 5.0)]);
@@ -228,7 +254,7 @@ mod tests {
         assert!(!step(&mut statements, 10, &[(1, 10.0, 10.0)]).statements[0].is_new);
         step(&mut statements, 20, &[(1, 20.0, 20.0)]);
         let migrated = step(&mut statements, 30, &[(1, 30.0, 30.0), (9, 1.0, 99.0)]);
-        assert!(migrated.statements[0].is_new && migrated.changes[0].1 == "DROP INDEX i");
+        assert!(migrated.statements[0].is_new && migrated.changes[0].text == "DROP INDEX i");
         assert!(step(&mut statements, 40, &[(1, 40.0, 40.0), (9, 2.0, 199.0)]).changes.is_empty());
     }
 }

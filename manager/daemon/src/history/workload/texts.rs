@@ -6,9 +6,33 @@ use crate::history::log_lines::mask_passwords;
 const START_CHARS: usize = 200;
 const END_CHARS: usize = 200;
 
-/// The text on one line, without a password, and without its middle if it is long.
+/// Replaces each string literal by `'?'`. `pg_stat_statements` does the like for the queries that have ended, but for no other statement.
+fn without_strings(text: &str) -> String {
+    let (mut kept, mut letters, mut previous) = (String::new(), text.chars().peekable(), ' ');
+    while let Some(letter) = letters.next() {
+        if letter != '\'' {
+            // The marks that reverse the direction of writing could make a statement read as another.
+            let is_hidden = matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+            kept.push(if is_hidden { char::REPLACEMENT_CHARACTER } else { letter });
+            previous = letter;
+            continue;
+        }
+        while let Some(inner) = letters.next() {
+            if inner == '\\' && previous.eq_ignore_ascii_case(&'e') {
+                letters.next();
+            } else if inner == '\'' && letters.next_if_eq(&'\'').is_none() {
+                break;
+            }
+        }
+        kept += "'?'";
+    }
+    kept
+}
+
+/// The text on one line, without a password or a string, and without its middle if it is long.
 pub fn kept_form(text: &str) -> String {
-    let letters = Vec::from_iter(Vec::from_iter(mask_passwords(text).split_whitespace()).join(" ").chars());
+    let text = without_strings(&mask_passwords(text));
+    let letters = Vec::from_iter(Vec::from_iter(text.split_whitespace()).join(" ").chars());
     if letters.len() <= START_CHARS + END_CHARS {
         return String::from_iter(letters);
     }
@@ -42,6 +66,9 @@ mod tests {
     #[test]
     fn a_kept_text_is_short_and_has_no_password() {
         assert_eq!(kept_form("ALTER ROLE app\n PASSWORD 'hunter2'"), "ALTER ROLE app PASSWORD [masked]");
+        let insert = r"INSERT INTO u VALUES ('it''s', E'a\'b', 7, 'cut off";
+        assert_eq!(kept_form(insert), "INSERT INTO u VALUES ('?', E'?', 7, '?'");
+        assert!(!kept_form("DO $$ EXECUTE format('ALTER ROLE x PASSWORD %L', 'hunter2') $$").contains("hunter2"));
         let long = kept_form(&format!("SELECT {} FROM größen", "ä, ".repeat(500)));
         assert!(long.chars().count() == 403 && long.ends_with("FROM größen"), "{long}");
     }

@@ -6,7 +6,7 @@ use super::pile_up::find_pile_up;
 use super::statements::{Growth, Statements};
 use crate::history::rates::Reading;
 use crate::tasks;
-use pgstead_api::history::workload::{HostLoad, OldTransaction, Workload};
+use pgstead_api::history::workload::{HostLoad, OldTransaction, PileUp, Workload};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::{ActiveSessions, MissingExtension};
 use pgstead_types::{Finding, Tick, WallTime};
@@ -17,6 +17,8 @@ use tokio::sync::mpsc;
 /// The looks at the active sessions in one step, from this mean number of them on. A quieter member gets one look.
 const LOOKS: u32 = 10;
 const LOOKS_FROM_SESSIONS: f32 = 0.1;
+/// The list of blockers needs a login, so only one in this many looks at a pile-up reads it. The first does, because it may end at once.
+const BLOCKERS_EVERY: u32 = 5;
 /// The test logins and autovacuum of an idle cluster commit less often.
 const IDLE_COMMITS_PER_SECOND: f32 = 2.0;
 const SESSIONS: Learning = Learning { weight_min: 2.0, unusual: 2.0, horizon_seconds: 1800.0 };
@@ -41,11 +43,15 @@ pub struct Moment<'a> {
     pub extension: MissingExtension,
 }
 
+/// The sessions at one instant, and sometimes the blocker behind their waits.
+type Look = (ActiveSessions, Option<PileUp>);
+
 #[derive(Default)]
 pub struct WorkloadWatch {
     is_primary: bool,
     /// The looks of the running step. Their task ends when this is dropped.
-    looks: Option<mpsc::Receiver<ActiveSessions>>,
+    looks: Option<mpsc::Receiver<Look>>,
+    has_inherited: bool,
     statements: Statements,
     lacked_counters: Option<Tick>,
     sessions: Level,
@@ -77,13 +83,18 @@ impl Moment<'_> {
 
 impl WorkloadWatch {
     /// Returns the step that ends now, unless the member was idle, and the findings.
-    pub async fn end_step(&mut self, moment: Moment<'_>) -> (Option<Workload>, Vec<Finding>) {
+    /// `earlier_steps` reads the last steps of the cluster's leaders. It is awaited at most once in a leader's time.
+    pub async fn end_step(
+        &mut self,
+        moment: Moment<'_>,
+        earlier_steps: impl Future<Output = Vec<Workload>>,
+    ) -> (Option<Workload>, Vec<Finding>) {
         // A standby's traffic says nothing about what is usual for a leader.
         if self.is_primary != moment.now.postgres.is_primary {
             *self = Self { is_primary: moment.now.postgres.is_primary, ..Self::default() };
         }
         let mut arrived = self.looks.take();
-        let looks = Vec::from_iter(std::iter::from_fn(|| arrived.as_mut()?.try_recv().ok()));
+        let (looks, pile_ups): (Vec<_>, Vec<_>) = std::iter::from_fn(|| arrived.as_mut()?.try_recv().ok()).unzip();
         let (sessions, seconds) = (moment.now.postgres.sessions as f32, moment.seconds());
         let sessions_usual = self.sessions.usual(SESSIONS);
         self.sessions.learn(sessions.max(1.0), 1.0, seconds, SESSIONS);
@@ -102,11 +113,12 @@ impl WorkloadWatch {
             ..Workload::default()
         };
         add_looks(&mut step, &looks, moment.standbys_needed);
-        if let Some(waited_ms) = looks.last().and_then(|look| look.lock_wait_ms) {
-            let queries = answer_of(moment.instance.queries()).await;
-            step.pile_up = queries.and_then(|seen| find_pile_up(&seen, waited_ms as f32));
+        let waited_ms = looks.iter().filter_map(|look| look.lock_wait_ms).fold(0.0, f64::max) as f32;
+        step.pile_up = pile_ups.into_iter().flatten().max_by_key(|it| it.blocked).map(|it| PileUp { waited_ms, ..it });
+        if step.leads && !std::mem::replace(&mut self.has_inherited, true) {
+            self.statements.inherit(&earlier_steps.await);
         }
-        let growth = self.count_statements(&moment).await;
+        let growth = self.count_statements(&moment, &mut step).await;
         step.has_counters = growth.is_some();
         let mut growth = growth.unwrap_or_default();
         for group in looks.iter().flat_map(|look| &look.groups) {
@@ -120,7 +132,7 @@ impl WorkloadWatch {
         (Some(step), findings)
     }
 
-    async fn count_statements(&mut self, moment: &Moment<'_>) -> Option<Growth> {
+    async fn count_statements(&mut self, moment: &Moment<'_>, step: &mut Workload) -> Option<Growth> {
         let (instance, now) = (moment.instance, moment.now.at);
         let has_restarted = moment.before.is_none();
         if !has_restarted && self.lacked_counters.is_some_and(|at| now.since(at) < COUNTERS_PAUSE) {
@@ -130,6 +142,7 @@ impl WorkloadWatch {
         self.lacked_counters = counters.is_none().then_some(now);
         let growth = self.statements.count(counters?, now);
         let texts = answer_of(instance.statement_texts(&self.statements.lacking_texts(&growth))).await;
+        step.lacks_texts = texts.is_none();
         self.statements.name(texts.unwrap_or_default());
         Some(growth)
     }
@@ -142,20 +155,28 @@ async fn answer_of<T, E: std::error::Error>(question: impl Future<Output = Resul
 }
 
 /// The looks are spread evenly over the next period.
-fn start_looks(instance: Arc<AnyInstance>, count: u32, period: Duration) -> mpsc::Receiver<ActiveSessions> {
+fn start_looks(instance: Arc<AnyInstance>, count: u32, period: Duration) -> mpsc::Receiver<Look> {
     let (sender, arrived) = mpsc::channel(count as usize);
     tasks::spawn(async move {
         let mut ticks = tokio::time::interval(period / count);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         ticks.reset_after(period / count / 2);
+        let mut jammed_looks = 0;
         for _ in 0..count {
             ticks.tick().await;
             if sender.is_closed() {
                 break;
             }
-            if let Some(look) = answer_of(instance.active_sessions()).await {
-                let _ended = sender.try_send(look);
+            let Some(look) = answer_of(instance.active_sessions()).await else { continue };
+            let mut pile_up = None;
+            if let Some(waited_ms) = look.lock_wait_ms {
+                if jammed_looks % BLOCKERS_EVERY == 0 {
+                    pile_up =
+                        answer_of(instance.queries()).await.and_then(|seen| find_pile_up(&seen, waited_ms as f32));
+                }
+                jammed_looks += 1;
             }
+            let _ended = sender.try_send((look, pile_up));
         }
     });
     arrived

@@ -2,7 +2,7 @@
 
 use super::traffic::{BY_CUSTOMER, Shop, Traffic, USUAL_PAUSE};
 use crate::support::session;
-use std::sync::atomic::{AtomicBool, Ordering};
+use pgstead_cluster_tests::run;
 use std::time::Duration;
 
 const LENGTH: Duration = Duration::from_secs(30);
@@ -92,35 +92,21 @@ async fn cause(name: &str, shop: &Shop) -> anyhow::Result<()> {
         "no-pool" => more.add_with_logins(target, 3, BRIEF, BY_CUSTOMER, 1),
         _ => {}
     }
-    if name == "neighbour" {
-        tokio::task::spawn_blocking(use_up_the_processors).await?;
-    } else {
-        tokio::time::sleep(LENGTH).await;
-    }
+    let seconds = LENGTH.as_secs().to_string();
+    // Linux shares the processors between sessions, so each of these needs its own.
+    let burn = ["--wait", "timeout", &seconds, "sh", "-c", "while :; do :; done"];
+    let burners = if name == "neighbour" { 8 * std::thread::available_parallelism()?.get() } else { 0 };
+    let burners = futures::future::try_join_all((0..burners).map(|_| run("setsid".as_ref(), &burn, &[])));
+    tokio::join!(burners, tokio::time::sleep(LENGTH)).0?;
     drop((more, other));
     Ok(shop.owner.batch_execute(repair).await?)
-}
-
-fn use_up_the_processors() {
-    let (is_over, processors) = (AtomicBool::new(false), std::thread::available_parallelism().map_or(1, usize::from));
-    std::thread::scope(|threads| {
-        for _ in 0..8 * processors {
-            threads.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    std::hint::spin_loop()
-                }
-            });
-        }
-        tokio::runtime::Handle::current().block_on(tokio::time::sleep(LENGTH));
-        is_over.store(true, Ordering::Relaxed);
-    });
 }
 
 mod long {
     use super::*;
     use crate::support::Bed;
-    use pgstead_types::Tick;
     use pgstead_types::spec::ClusterSpec;
+    use pgstead_types::{Tick, WallTime};
 
     /// The usual traffic runs this long before the first incident.
     const BEFORE: Duration = Duration::from_secs(60);
@@ -139,17 +125,21 @@ mod long {
         tokio::time::sleep(BEFORE).await;
         let mut ends = Vec::new();
         for ((name, _), shop) in INCIDENTS.iter().zip(&shops) {
+            let began = WallTime::now();
             cause(name, shop).await?;
-            ends.push(Tick::now());
-            println!("{name}, at once: {}", bed.run_command(&format!("why {name}")).await?);
+            ends.push((began, Tick::now()));
         }
         let mut missed = Vec::new();
-        for ((name, words), end) in INCIDENTS.into_iter().zip(ends) {
+        for ((name, words), (began, end)) in INCIDENTS.into_iter().zip(ends) {
             tokio::time::sleep(LATER.saturating_sub(Tick::now().since(end))).await;
             let printed = bed.run_command(&format!("why {name}")).await?;
             let first = printed.lines().next().unwrap_or_default();
-            println!("{name}, later: {first}");
-            missed.extend((!words.iter().all(|word| first.contains(word))).then(|| format!("{name}: {printed}")));
+            println!("{name}: {first}");
+            // The right words about another time would be luck.
+            let causes = bed.client()?.why(name, None, None, None).await?.causes;
+            let until = causes.first().and_then(|cause| WallTime::parse(cause.until.as_deref()?).ok());
+            let is_named = words.iter().all(|word| first.contains(word)) && until > Some(began);
+            missed.extend((!is_named).then(|| format!("{name}: {printed}")));
         }
         anyhow::ensure!(missed.is_empty(), "{}", missed.join("\n\n"));
         Ok(())

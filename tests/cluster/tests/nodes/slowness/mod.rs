@@ -56,7 +56,6 @@ async fn a_dropped_index_is_named_and_its_history_outlives_the_leaders_host() ->
     let words = ["WHERE customer = $1", "pages instead of", "DROP INDEX orders_customer"];
     diagnosis_with(&bed, "the dropped index is named", |view| has_cause(view, "more_pages", &words)).await?;
 
-    drop(shop);
     let old = bed.leader_node("app").await?;
     bed.kill_node(old)?;
     bed.wait_for_another_leader("app", old, SOON).await?;
@@ -65,7 +64,8 @@ async fn a_dropped_index_is_named_and_its_history_outlives_the_leaders_host() ->
     };
     let view = diagnosis_with(&bed, "the copies answer", is_kept).await?;
     ensure!(view.incomplete_nodes.len() == 1 && !format!("{view:?}").contains("hunter2"), "{view:?}");
-    Ok(())
+    // The new leader has never seen the statement run fast.
+    bed.finding_on("app", bed.leader_node("app").await?, "statement_slower").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,7 +92,28 @@ async fn a_migration_behind_an_idle_transaction_is_named_and_the_remedy_ends_it(
         Ok(view) if view.findings.iter().all(|finding| finding.code != "lock_pile_up") => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    bed.wait_for("the finding ends", SOON, is_over).await
+    bed.wait_for("the finding ends", SOON, is_over).await?;
+    let view = diagnosis_with(&bed, "the pile-up is over", |view| has_cause(view, "blocked", &[") blocked"])).await?;
+    let mut blocked = view.causes.iter().filter(|cause| cause.code == "blocked");
+    ensure!(blocked.any(|cause| cause.remedy.contains("SET note = '?' WHERE id = 7")), "{view:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_that_is_not_utf8_costs_the_texts_and_the_answer_says_so() -> anyhow::Result<()> {
+    let bed = Bed::start_with(sampling_often(1)).await?;
+    let mut shop = Shop::open(&bed, &ClusterSpec { members: 1, ..ClusterSpec::named("app") }).await?;
+    usual_time_is_known(&bed).await?;
+    bed.run_command("database create app bytes --encoding SQL_ASCII").await?;
+    let script = bed.folder().join("latin1.sql");
+    std::fs::write(&script, b"\\connect bytes\n\\encoding SQL_ASCII\nSELECT 1 AS \"caf\xe9\";")?;
+    bed.pgstead(&["psql", "app", "--", "-X", "-o", "/dev/null", "-f", &script.to_string_lossy()]).await?.output()?;
+    shop.usual.add(&shop.target, 1, USUAL_PAUSE, "SELECT count(*) FROM orders WHERE id < 500");
+    let is_said = |view: &DiagnosisView| {
+        view.notes.iter().any(|note| note.contains("did not give the texts"))
+            && view.statements.iter().any(|one| one.text.contains("customer = $1"))
+    };
+    diagnosis_with(&bed, "the answer has a note, and the known texts", is_said).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
