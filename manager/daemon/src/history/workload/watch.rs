@@ -52,6 +52,7 @@ pub struct WorkloadWatch {
     /// The looks of the running step. Their task ends when this is dropped.
     looks: Option<mpsc::Receiver<Look>>,
     has_inherited: bool,
+    last_pile_up: Option<PileUp>,
     statements: Statements,
     lacked_counters: Option<Tick>,
     sessions: Level,
@@ -125,6 +126,10 @@ impl WorkloadWatch {
             self.statements.sample(&mut growth, group, seconds / looks.len() as f32, moment.now.at);
         }
         self.statements.finish(growth, &mut step, moment.now.at);
+        let last = std::mem::replace(&mut self.last_pile_up, step.pile_up.clone());
+        if step.pile_up.is_none() {
+            step.pile_up = last.filter(|last| is_aftermath(&step, last));
+        }
         let is_busy =
             moment.now.postgres.active > 0.0 || step.per_second(step.session_seconds()) >= LOOKS_FROM_SESSIONS;
         self.looks = Some(start_looks(moment.instance.clone(), if is_busy { LOOKS } else { 1 }, moment.period));
@@ -146,6 +151,11 @@ impl WorkloadWatch {
         self.statements.name(texts.unwrap_or_default());
         Some(growth)
     }
+}
+
+/// Postgres counts a call's time when the call ends. So the waits of a pile-up appear once more in the step after it, where no look saw them.
+fn is_aftermath(step: &Workload, last: &PileUp) -> bool {
+    step.statements.iter().any(|one| one.total_ms - 1000.0 * one.waits.seconds() >= last.waited_ms)
 }
 
 /// A question without an answer leaves its part of the step empty.
@@ -208,6 +218,18 @@ fn add_looks(step: &mut Workload, looks: &[ActiveSessions], standbys_needed: u8)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pgstead_api::history::workload::StatementLoad;
+
+    #[test]
+    fn only_time_that_no_look_has_seen_belongs_to_the_last_pile_up() {
+        let after = |total_ms, seen_seconds| {
+            let mut statement = StatementLoad { total_ms, ..StatementLoad::default() };
+            statement.waits.add("CPU", seen_seconds);
+            let step = Workload { statements: vec![statement], ..Workload::default() };
+            is_aftermath(&step, &PileUp { waited_ms: 29_000.0, ..PileUp::default() })
+        };
+        assert_eq!([after(30_000.0, 0.0), after(30_000.0, 28.0), after(500.0, 0.0)], [true, false, false]);
+    }
 
     #[test]
     fn a_commit_waits_for_the_slowest_of_the_standbys_that_it_needs_and_for_a_silent_one() {
