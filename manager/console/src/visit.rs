@@ -52,10 +52,12 @@ impl Visit {
     }
 
     async fn read(&self, path: &str, limit: Duration) -> Part<axum::body::Bytes> {
-        match self.lacking_role("GET", path) {
-            Some(why) => Err(Unread::Refused(Problem::new(Code::Forbidden, why))),
-            None => self.api.read(path, limit).await,
-        }
+        self.check_may_read(path)?;
+        self.api.read(path, limit).await
+    }
+
+    fn check_may_read(&self, path: &str) -> Part<()> {
+        self.lacking_role("GET", path).map_or(Ok(()), |why| Err(Unread::Refused(Problem::new(Code::Forbidden, why))))
     }
 
     /// Why the token's role is too weak for a route. The API refuses a path that has no route.
@@ -70,6 +72,7 @@ impl Visit {
 
     /// Like [`Self::get`], but the read goes on after the page is drawn, and later pages reuse its answer for some seconds.
     pub async fn get_slowly<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
+        self.check_may_read(path)?;
         parse(&self.console.slow_reads.read(&self.api, self.who.id, path, self.console.patience).await?)
     }
 

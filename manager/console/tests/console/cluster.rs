@@ -349,7 +349,7 @@ async fn a_cluster_that_is_gone_still_has_its_events_and_logs() {
     assert_eq!(summary.status, StatusCode::NOT_FOUND);
     assert_eq!(
         words(between(&summary.text, "aria-label=\"Cluster\">", "</nav>")),
-        "Summary Charts Backups Logs Events"
+        "Summary Why slow Charts Backups Logs Events"
     );
     assert_says(&read(&browser, "/events").await, &["orders-2 leads in epoch 2"]);
     assert_says(&read(&browser, "/logs").await, &["from db2", "checkpoint starting"]);
