@@ -143,6 +143,8 @@ def use_the_console(browser, urls):
     check(bob, "sso-choice")
     bob.page.get_by_role("link", name="Log in for project shop").click()
     expect_in(bob, "sso:bob@example.com owner")
+    # An open page reloads itself when its login is revoked, which would abort the next navigation.
+    bob.page.goto("about:blank")
     pgstead("access", "sso", "unmap", "/teams/shop")
     bob.page.goto(f"{urls[1]}/ui")
     expect(bob.page.get_by_role("alert")).to_contain_text("was revoked")
