@@ -23,7 +23,7 @@ const SLOW_DISK_MS: f32 = 20.0;
 const SLOW_STANDBY_MS: f32 = 20.0;
 /// Each costs Postgres some milliseconds of CPU.
 const LOGINS_PER_SECOND_MIN: f32 = 10.0;
-/// With fewer active sessions on average, nobody waits long enough to need an explanation.
+/// Below this mean number of active sessions, Postgres is mostly idle, so its waits cannot explain a slow application.
 const BUSY_SESSIONS: f32 = 0.3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -187,7 +187,7 @@ fn hanging_commits(step: &Workload) -> Option<Cause> {
     (step.host.standby_ms >= Some(1000.0) && step.waits.seconds_in(STANDBY) > 0.0).then_some(Cause::Standby)
 }
 
-/// A pool that opens many idle connections harms nobody, unless it takes the last ones.
+/// Idle sessions from an application's pool slow no query. They count only if they nearly fill `max_connections`.
 fn flood(step: &Workload) -> Option<Cause> {
     let (peak, usual) = (step.sessions_peak as f32, step.sessions_usual?);
     let harms =
