@@ -8,9 +8,6 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The only way to export a snapshot.
-const FUNCTION: &[u8] = b"pg_export_snapshot";
-
 /// Identifies the connections that may import an exported snapshot, as far as the gateway can tell.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reader {
@@ -26,8 +23,7 @@ pub struct SharedSnapshots(Arc<Mutex<Vec<Exported>>>);
 struct Exported {
     reader: Reader,
     member: Endpoint,
-    /// The scan of the session that exported the snapshot.
-    scan: u64,
+    exporter: u64,
 }
 
 impl SharedSnapshots {
@@ -42,22 +38,20 @@ impl SharedSnapshots {
     }
 }
 
-/// Scans a client's messages for the export of a snapshot.
-pub struct ExportScan {
+/// Registers the snapshot that one session exports.
+pub struct Exporter {
     snapshots: SharedSnapshots,
     reader: Reader,
     member: Endpoint,
     id: u64,
-    /// How much of the function's name the text has matched so far. `None` outside a statement.
-    matched: Option<usize>,
     has_exported: bool,
 }
 
-impl ExportScan {
-    pub fn new(snapshots: &SharedSnapshots, reader: Reader, member: Endpoint) -> Self {
-        static SCANS: AtomicU64 = AtomicU64::new(0);
-        let id = SCANS.fetch_add(1, Ordering::Relaxed);
-        Self { snapshots: snapshots.clone(), reader, member, id, matched: None, has_exported: false }
+impl Exporter {
+    pub fn new(snapshots: &SharedSnapshots, reader: Reader, member: Endpoint) -> Box<Self> {
+        static EXPORTERS: AtomicU64 = AtomicU64::new(0);
+        let id = EXPORTERS.fetch_add(1, Ordering::Relaxed);
+        Box::new(Self { snapshots: snapshots.clone(), reader, member, id, has_exported: false })
     }
 
     /// The session has a backend on this member now.
@@ -65,54 +59,25 @@ impl ExportScan {
         self.member = member;
     }
 
-    /// The text of a statement begins.
-    pub fn begin(&mut self) {
-        self.matched = Some(0);
-    }
-
-    /// A message without a statement begins.
-    pub fn end(&mut self) {
-        self.matched = None;
-    }
-
-    /// The next piece of the message.
-    pub fn feed(&mut self, piece: &[u8]) {
-        let Some(mut matched) = self.matched else { return };
-        for byte in piece {
-            let byte = byte.to_ascii_lowercase();
-            matched = if byte == FUNCTION[matched] { matched + 1 } else { usize::from(byte == FUNCTION[0]) };
-            if matched == FUNCTION.len() {
-                matched = 0;
-                self.note();
-            }
-        }
-        self.matched = Some(matched);
-    }
-
-    fn note(&mut self) {
+    /// The session has sent a statement that exports a snapshot.
+    pub fn note(&mut self) {
         let mut exported = self.snapshots.exported();
-        exported.retain(|snapshot| snapshot.scan != self.id);
-        exported.push(Exported { reader: self.reader.clone(), member: self.member.clone(), scan: self.id });
+        exported.retain(|snapshot| snapshot.exporter != self.id);
+        exported.push(Exported { reader: self.reader.clone(), member: self.member.clone(), exporter: self.id });
         self.has_exported = true;
     }
 
     /// The session's transaction has ended, and its snapshot with it.
     pub fn forget(&mut self) {
         if std::mem::take(&mut self.has_exported) {
-            self.snapshots.exported().retain(|snapshot| snapshot.scan != self.id);
+            self.snapshots.exported().retain(|snapshot| snapshot.exporter != self.id);
         }
     }
 }
 
-impl Drop for ExportScan {
+impl Drop for Exporter {
     fn drop(&mut self) {
         self.forget();
-    }
-}
-
-impl std::fmt::Debug for ExportScan {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ExportScan for {:?}", self.reader)
     }
 }
 
@@ -121,18 +86,13 @@ mod tests {
     use super::*;
     use pgstead_types::MemberId;
 
-    const QUERY: &[u8] = b"SELECT pg_catalog.PG_export_snapshot()\0";
-
     fn reader(host: u8) -> Reader {
         Reader { cluster: ClusterId::from_u128(1), host: IpAddr::from([10, 0, 0, host]), database: "app".into() }
     }
 
-    /// A session with a member that runs a statement.
-    fn busy_session(snapshots: &SharedSnapshots, host: u8, member: u128) -> ExportScan {
+    fn session(snapshots: &SharedSnapshots, member: u128) -> Box<Exporter> {
         let member = Endpoint { member: MemberId::from_u128(member), host: "db".into(), port: 1, local_address: None };
-        let mut scan = ExportScan::new(snapshots, reader(host), member);
-        scan.begin();
-        scan
+        Exporter::new(snapshots, reader(1), member)
     }
 
     fn member_for(snapshots: &SharedSnapshots, host: u8) -> Option<MemberId> {
@@ -140,40 +100,28 @@ mod tests {
     }
 
     #[test]
-    fn an_export_is_seen_however_the_statement_is_cut() {
-        for at in 0..QUERY.len() {
-            let snapshots = SharedSnapshots::default();
-            let mut scan = busy_session(&snapshots, 1, 7);
-            scan.begin();
-            scan.feed(&QUERY[..at]);
-            scan.feed(&QUERY[at..]);
-            assert_eq!(member_for(&snapshots, 1), Some(MemberId::from_u128(7)), "cut at {at}");
-            assert_eq!(member_for(&snapshots, 2), None, "another host");
-        }
-    }
-
-    #[test]
     fn a_snapshot_ends_with_its_transaction_or_its_session() {
         let snapshots = SharedSnapshots::default();
-        let mut scan = busy_session(&snapshots, 1, 7);
-        scan.feed(QUERY);
+        let mut exporter = session(&snapshots, 7);
+        exporter.note();
         assert!(member_for(&snapshots, 1).is_some(), "the transaction goes on");
-        scan.forget();
+        assert_eq!(member_for(&snapshots, 2), None, "another host");
+        exporter.forget();
         assert_eq!(member_for(&snapshots, 1), None);
-        scan.feed(QUERY);
-        scan.feed(QUERY);
+        exporter.note();
+        exporter.note();
         assert_eq!(snapshots.exported().len(), 1, "one for each session");
-        drop(scan);
+        drop(exporter);
         assert_eq!(member_for(&snapshots, 1), None);
     }
 
     #[test]
     fn the_last_export_of_a_reader_counts() {
         let snapshots = SharedSnapshots::default();
-        let mut first = busy_session(&snapshots, 1, 7);
-        let mut second = busy_session(&snapshots, 1, 8);
-        first.feed(QUERY);
-        second.feed(QUERY);
+        let mut first = session(&snapshots, 7);
+        let mut second = session(&snapshots, 8);
+        first.note();
+        second.note();
         assert_eq!(member_for(&snapshots, 1), Some(MemberId::from_u128(8)));
         drop(second);
         assert_eq!(member_for(&snapshots, 1), Some(MemberId::from_u128(7)));

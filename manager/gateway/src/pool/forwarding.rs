@@ -1,11 +1,10 @@
 //! Decides which requests of a `pgstead.writes=forward` session go to the leader: at once, or after a standby has refused them.
 
 use super::statements::Names;
-use super::words::is_for_leader;
 use crate::protocol::messages::{each_message, take_text};
 use crate::relay::{Answer, Reply, Tap};
 
-/// Judges the request at the start of `held`. `needs_leader` judges each text that is not plainly a write.
+/// Judges the request at the start of `held`. `needs_leader` judges each of its texts.
 /// A standby grants advisory locks that exclude no client of the leader, so any doubt is for the leader.
 pub fn goes_to_leader(held: &[u8], names: &Names, needs_leader: impl Fn(&[u8]) -> bool) -> bool {
     let mut parsed = Vec::new();
@@ -22,7 +21,7 @@ pub fn goes_to_leader(held: &[u8], names: &Names, needs_leader: impl Fn(&[u8]) -
             b'F' => return true,
             _ => None,
         };
-        if sql.is_some_and(|sql| is_for_leader(sql) || needs_leader(sql)) {
+        if sql.is_some_and(&needs_leader) {
             return true;
         }
         if matches!(kind, b'Q' | b'S' | b'H') {
@@ -77,7 +76,8 @@ fn is_refusal(code: &[u8], routine: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::messages::{SYNC, query, statement};
+    use crate::protocol::messages::{Parameters, SYNC, query, statement};
+    use crate::state::Tracker;
 
     #[test]
     fn a_general_code_is_a_refusal_only_from_a_known_routine() {
@@ -88,12 +88,28 @@ mod tests {
 
     #[test]
     fn only_a_whole_request_without_writes_and_locks_starts_on_a_standby() {
-        let goes = |held: &[u8]| goes_to_leader(held, &Names::default(), |sql| sql.ends_with(b"lock(1)"));
+        let tracker = Tracker::pooled(&Parameters::default());
+        let goes = |held: &[u8]| goes_to_leader(held, &Names::default(), |sql| tracker.needs_leader(sql));
         let read = statement("select 1", &[]);
         assert!(!goes(&[query("select 1"), query("begin")].concat()));
         assert!(!goes(&[&read[..], SYNC].concat()));
         assert!(goes(&read));
         assert!(goes(&[&read[..], &statement("delete from t", &[]), SYNC].concat()));
-        assert!(goes(&query("select pg_advisory_lock(1)")));
+        for sql in [
+            "select pg_advisory_lock(1)",
+            "BEGIN",
+            "start transaction read write",
+            "select 1; begin; select 2",
+            "-- x\nInsert into t values (1)",
+            "listen c",
+            "select $$it's$$; begin",
+            "select E'\\''; begin",
+        ] {
+            assert!(goes(&query(sql)), "{sql}");
+        }
+        for sql in ["select '; begin'", "begin isolation level repeatable read, READ ONLY; select 1", "select f()", ";"]
+        {
+            assert!(!goes(&query(sql)), "{sql}");
+        }
     }
 }

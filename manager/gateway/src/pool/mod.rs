@@ -12,7 +12,6 @@ mod shared_backend;
 mod slots;
 mod statements;
 mod tenant;
-mod words;
 
 pub use forwarding::{ReplayWrites, goes_to_leader};
 pub use queue::{Kind, Request};
@@ -29,7 +28,7 @@ use crate::login::credential::Credential;
 use crate::login::oids::Oids;
 use crate::protocol::startup::Startup;
 use crate::routing_table::{Cluster, RouteTable, Target};
-use crate::state::Catalogs;
+use crate::state::{Catalogs, shorten};
 use caretaker::Caretaker;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeSet, HashMap};
@@ -94,5 +93,5 @@ pub fn calc_kind(startup: &Startup, credential: &Credential, oids: Oids, target:
         .chain_update([u8::from(way.read_only), u8::from(target.leads.is_some())])
         .chain_update(target.leads.map_or(0, |epoch| epoch.0).to_be_bytes())
         .chain_update(startup.pool_key());
-    Kind(statements::shorten(digest))
+    Kind(shorten(digest))
 }

@@ -1,8 +1,8 @@
 //! The settings of a pooled client, in the forms that a change of client needs. They are worked out once, after a probe.
 
-use super::statements::{Context, shorten};
+use super::statements::Context;
 use crate::protocol::messages::{self, Oid};
-use crate::state::{SessionState, Settings};
+use crate::state::{SessionState, Settings, shorten};
 use sha2::{Digest, Sha256};
 
 /// The prepared statement that sets one setting.

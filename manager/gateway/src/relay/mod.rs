@@ -3,7 +3,6 @@
 
 mod byte_rate;
 mod cancelling;
-mod exports;
 mod flow;
 mod halt;
 mod ledger;

@@ -39,7 +39,7 @@ impl Effects {
     pub const RESET: Self = Self(1 << 14);
     /// A replication origin or a base backup lives in the backend's memory.
     pub const UNSEEN: Self = Self(1 << 15);
-    /// A standby must not begin this, because it may act outside the database or lock something. The leader would run that part again.
+    /// A standby must not begin this. It writes or opens a block, or it may act outside the database or lock something.
     pub const NEEDS_LEADER: Self = Self(1 << 16);
     /// An unlogged table or sequence is used.
     pub const UNLOGGED: Self = Self(1 << 17);
@@ -53,6 +53,10 @@ impl Effects {
     pub const SETS_LOCALLY: Self = Self(1 << 21);
     /// A setting is changed for the session. The same transaction may take that back before a probe sees it.
     pub const SETS: Self = Self(1 << 22);
+    /// `READ WRITE`, or a setting that turns the read-only mode off.
+    pub const READ_WRITE: Self = Self(1 << 23);
+    /// `pg_export_snapshot`.
+    pub const EXPORTS: Self = Self(1 << 24);
 
     /// The effects that no probe can see or rule out. They hold for the rest of the session.
     pub const LASTING: Self = Self(
@@ -70,8 +74,15 @@ impl Effects {
             | Self::WEAK_COMMIT.0,
     );
     /// The effects that each call of a routine, or each use of a prepared statement, has again.
-    pub const REPEATED: Self =
-        Self(Self::LASTING.0 | Self::CHANGES.0 | Self::PINS.0 | Self::CONTEXT.0 | Self::RESET.0 | Self::SETS.0);
+    pub const REPEATED: Self = Self(
+        Self::LASTING.0
+            | Self::CHANGES.0
+            | Self::PINS.0
+            | Self::CONTEXT.0
+            | Self::RESET.0
+            | Self::SETS.0
+            | Self::EXPORTS.0,
+    );
 
     /// Whether any of these flags is set.
     pub fn has(self, any: Self) -> bool {
@@ -158,6 +169,9 @@ impl Findings {
                 Scope::Transaction => Effects::CONTEXT | Effects::LOCAL_CONTEXT,
             },
             b"synchronous_commit" if !value.is_some_and(is_synchronous) => Effects::WEAK_COMMIT,
+            b"transaction_read_only" | b"default_transaction_read_only" if value.is_some_and(is_false) => {
+                Effects::READ_WRITE
+            }
             // `pg_settings` hides these from most roles, even from a role that has set them.
             b"dynamic_library_path"
             | b"session_preload_libraries"
@@ -203,6 +217,10 @@ pub fn is_setting_name(name: &[u8]) -> bool {
 /// A boolean in text or binary format.
 fn is_true(value: &[u8]) -> bool {
     ["t", "true", "on", "y", "yes", "1", "\u{1}"].iter().any(|word| value.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+fn is_false(value: &[u8]) -> bool {
+    ["f", "false", "off", "n", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Whether commits wait for a standby's disk with this value of `synchronous_commit`.

@@ -84,7 +84,9 @@ pub enum Token<'a> {
 pub trait Sink {
     fn on_token(&mut self, token: Token<'_>);
     /// Whether the next literal must be kept whole.
-    fn expects_code(&self) -> bool;
+    fn expects_code(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

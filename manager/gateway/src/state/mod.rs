@@ -33,5 +33,6 @@ pub use probe::{Depth, Probing, probe};
 pub use restore::{RestoreError, restore};
 pub use session_state::SessionState;
 pub use settings::Settings;
+pub use statements::{Columns, deallocated_name, shorten};
 pub use tracker::Tracker;
 pub use write_guard::WriteGuard;

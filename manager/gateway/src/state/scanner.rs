@@ -1,4 +1,4 @@
-//! Finds the words of SQL that may leave state in a session, and the names of custom settings. It is no parser.
+//! Finds the words of SQL that may leave state in a session or need the leader, and the names of custom settings. It is no parser.
 //! A string is data, except in `DO`, in `CREATE FUNCTION` and in a routine's body: there it may be SQL, and is scanned too.
 
 use super::effects::{Argument, Effects, Findings, Scope, SetConfig};
@@ -76,6 +76,8 @@ impl Sink for Run<'_, '_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Command {
     Other,
+    /// `BEGIN` or `START TRANSACTION`, until `READ ONLY` follows.
+    Begin,
     Create,
     CreateRoutine,
     Do,
@@ -98,6 +100,7 @@ enum After {
     Execute,
     Language,
     Load,
+    Read,
     With,
     /// The name of a function that has these effects when it is called.
     Function(Effects),
@@ -213,9 +216,11 @@ impl Matcher {
                 while !self.calls.is_empty() {
                     self.close_call();
                 }
-                if matches!(self.command, Command::Create | Command::CreateRoutine) {
-                    self.findings.effects |= Effects::DDL;
-                }
+                self.findings.effects |= match self.command {
+                    Command::Create | Command::CreateRoutine => Effects::DDL,
+                    Command::Begin => Effects::NEEDS_LEADER,
+                    _ => Effects::NONE,
+                };
                 (self.command, self.after, self.has_update) = (Command::Other, After::Start, false);
                 self.has_update_in_string = false;
             }
@@ -240,12 +245,15 @@ impl Matcher {
             }
             After::With if word == b"hold" => self.changes(Effects::PINS),
             After::Language => self.on_language(word),
+            After::Read if word == b"write" => self.findings.effects |= Effects::READ_WRITE,
+            After::Read if word == b"only" && self.command == Command::Begin => self.command = Command::Other,
             _ => {}
         }
         match word {
             b"create" | b"into" | b"local" | b"global" | b"replace" => return After::Create,
             b"unlogged" => self.findings.effects |= Effects::UNLOGGED,
             b"with" => return After::With,
+            b"read" if self.depth == 0 => return After::Read,
             b"language" if self.command == Command::Do => return After::Language,
             b"begin" | b"then" | b"else" | b"loop" if self.depth > 0 => return After::Start,
             b"function" | b"procedure" if self.command == Command::Create => self.command = Command::CreateRoutine,
@@ -260,7 +268,16 @@ impl Matcher {
     }
 
     fn on_first_word(&mut self, word: &[u8]) -> Option<After> {
+        // A standby would refuse these. It could also lack their table, or the request could be too large to be sent again.
+        let writes = matches!(
+            word,
+            b"insert" | b"update" | b"delete" | b"merge" | b"truncate" | b"notify" | b"create" | b"alter" | b"drop"
+        );
+        if writes && self.depth == 0 {
+            self.findings.effects |= Effects::NEEDS_LEADER;
+        }
         match word {
+            b"begin" | b"start" if self.depth == 0 => self.command = Command::Begin,
             b"set" => {
                 self.name.clear();
                 self.scope = Scope::Session;
@@ -324,6 +341,7 @@ impl Matcher {
             | b"pg_advisory_xact_lock_shared"
             | b"pg_try_advisory_xact_lock"
             | b"pg_try_advisory_xact_lock_shared" => self.findings.effects |= Effects::NEEDS_LEADER,
+            b"pg_export_snapshot" => self.findings.effects |= Effects::EXPORTS,
             b"pg_temp" => self.changes(Effects::PINS),
             // A rule turns the update into `set_config`. It reaches only the settings that a probe sees.
             b"pg_settings" if self.has_update => self.changes(Effects::WEAK_COMMIT | Effects::CONTEXT),

@@ -4,6 +4,7 @@ use super::ask::{Row, own_statement};
 use super::lexer::{Dialect, Lexer, Sink, Token};
 use crate::backend::Answer;
 use crate::protocol::messages::{self, Oid, ServerError, read_parameter_types, take_text};
+use sha2::{Digest, Sha256};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Stands in for a statement that no longer fits its tables, so that Close and `DEALLOCATE` still find the name.
@@ -15,9 +16,30 @@ const PLACEHOLDER: &str = "SELECT NULL::_pg_user_mappings AS stale \
                            WHERE pg_catalog.current_setting('prepare this statement again') IS NULL -- pgstead: stale";
 pub const PLACEHOLDER_PATH: &str = "information_schema, pg_catalog";
 
-/// A hash of the result columns' names and types. Postgres never changes them for a prepared statement.
+/// A digest of the names, types and type modifiers of a result. Postgres never changes them for a prepared statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Columns(u64);
+pub struct Columns(pub u128);
+
+impl Columns {
+    /// Reads the body of a RowDescription, or the empty body of NoData.
+    pub fn read(body: &[u8]) -> Self {
+        let (count, mut rest) = body.split_at(body.len().min(2));
+        let mut digest = Sha256::new().chain_update(count);
+        while let Some(name) = take_text(&mut rest)
+            && let Some((field, tail)) = rest.split_first_chunk::<18>()
+        {
+            // The table and column number before the type, and the format after it, may differ.
+            digest = digest.chain_update(name).chain_update([0]).chain_update(&field[6..16]);
+            rest = tail;
+        }
+        Self(shorten(digest))
+    }
+}
+
+/// The first 128 bits of a digest.
+pub fn shorten(digest: Sha256) -> u128 {
+    digest.finalize().iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte))
+}
 
 #[derive(Clone)]
 pub struct Statement {
@@ -85,7 +107,7 @@ pub fn read_descriptions(answer: &Answer) -> Option<Vec<Description>> {
     for (kind, body) in answer.iter() {
         match kind {
             b't' => types = Some(read_parameter_types(body)?),
-            b'T' | b'n' => descriptions.push(Description { types: types.take(), columns: Ok(read_columns(body)?) }),
+            b'T' | b'n' => descriptions.push(Description { types: types.take(), columns: Ok(Columns::read(body)) }),
             b'E' => {
                 descriptions.push(Description { types, columns: Err(ServerError(body.to_vec())) });
                 break;
@@ -94,21 +116,6 @@ pub fn read_descriptions(answer: &Answer) -> Option<Vec<Description>> {
         }
     }
     Some(descriptions)
-}
-
-/// Takes the body of a RowDescription or NoData. The table that a column comes from may change.
-fn read_columns(body: &[u8]) -> Option<Columns> {
-    let (count, mut rest) = body.split_at(body.len().min(2));
-    let mut hasher = DefaultHasher::new();
-    count.hash(&mut hasher);
-    while !rest.is_empty() {
-        let name = take_text(&mut rest)?;
-        let (field, tail) = rest.split_first_chunk::<18>()?;
-        // The type's OID, size and modifier.
-        (name, &field[6..16]).hash(&mut hasher);
-        rest = tail;
-    }
-    Some(Columns(hasher.finish()))
 }
 
 /// Whether the statement itself is wrong now. Other errors, such as a timeout, say nothing about it.
@@ -156,9 +163,43 @@ impl Sink for Command<'_> {
         }
         self.tokens += 1;
     }
+}
 
-    fn expects_code(&self) -> bool {
-        false
+/// The statement's name, if `sql` starts with `DEALLOCATE name`. The text may end with a zero byte.
+pub fn deallocated_name(sql: &[u8]) -> Option<Vec<u8>> {
+    // Every statement of a pooled client passes here, and most are ruled out by their first letter.
+    if sql.first().is_some_and(|first| first.is_ascii_alphabetic() && !first.eq_ignore_ascii_case(&b'd')) {
+        return None;
+    }
+    let (mut lexer, mut found) = (Lexer::new(Dialect::default()), Deallocate::Start);
+    for piece in sql.chunks(32).chain([b"\0".as_slice()]) {
+        lexer.feed(piece, &mut found);
+        if let Deallocate::Ended(name) = found {
+            return name;
+        }
+    }
+    None
+}
+
+/// How much of `DEALLOCATE [PREPARE] name` has been read.
+enum Deallocate {
+    Start,
+    Command,
+    Prepare,
+    Ended(Option<Vec<u8>>),
+}
+
+impl Sink for Deallocate {
+    fn on_token(&mut self, token: Token<'_>) {
+        *self = match (&*self, token) {
+            (Self::Ended(_), _) => return,
+            (Self::Start, Token::Word(b"deallocate")) => Self::Command,
+            (Self::Command, Token::Word(b"prepare")) => Self::Prepare,
+            (Self::Start, _) | (_, Token::Word(b"all")) => Self::Ended(None),
+            (_, Token::Word(name) | Token::Quoted(name)) => Self::Ended(Some(name.to_vec())),
+            (Self::Prepare, _) => Self::Ended(Some(b"prepare".to_vec())),
+            (Self::Command, _) => Self::Ended(None),
+        };
     }
 }
 
@@ -184,14 +225,25 @@ mod tests {
     }
 
     #[test]
+    fn a_deallocated_name_is_read_as_postgres_reads_it() {
+        let name = |sql: &str| deallocated_name(sql.as_bytes()).map(|name| String::from_utf8(name).unwrap());
+        assert_eq!(name("DEALLOCATE _PG3_0\0").as_deref(), Some("_pg3_0"));
+        assert_eq!(name(" /* x /* y */ */ deallocate prepare \"S \"\"1\";").as_deref(), Some("S \"1"));
+        assert_eq!(name("deallocate prepare").as_deref(), Some("prepare"));
+        for sql in ["deallocate all", "DEALLOCATE PREPARE ALL", "deallocate", "select 'deallocate a'", "", "/*"] {
+            assert_eq!(name(sql), None, "{sql}");
+        }
+    }
+
+    #[test]
     fn columns_differ_by_name_and_type_but_not_by_table() {
         let columns = |name: &[u8], table: u8, type_oid: u8| {
-            read_columns(&[&[0, 1], name, &[0, 0, 0, 0, table, 0, 1, 0, 0, 0, type_oid], &[0; 8]].concat()).unwrap()
+            Columns::read(&[&[0, 1], name, &[0, 0, 0, 0, table, 0, 1, 0, 0, 0, type_oid], &[0; 8]].concat())
         };
         assert_eq!(columns(b"a", 1, 23), columns(b"a", 2, 23));
         assert_ne!(columns(b"a", 1, 23), columns(b"a", 1, 20));
         assert_ne!(columns(b"a", 1, 23), columns(b"b", 1, 23));
-        assert_ne!(read_columns(&[]), read_columns(&[0, 0]), "no result, and a result without columns");
+        assert_ne!(Columns::read(&[]), Columns::read(&[0, 0]), "no result, and a result without columns");
     }
 
     proptest! {

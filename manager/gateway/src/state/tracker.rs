@@ -10,6 +10,7 @@ use super::statements::Columns;
 use super::unnamed::Unnamed;
 use super::watched::{Key, Watched, read_bind};
 use super::words::{SeenWords, WordHash};
+use crate::checks::shared_snapshots::Exporter;
 use crate::protocol::messages::{Oid, Parameters, read_parameter, take_text};
 use crate::relay::{Answer, Check, Edit, Outcome, Reply, Request, Sent, Tap};
 use pgstead_types::routes::session_list::Obstacle;
@@ -90,6 +91,8 @@ pub struct Tracker {
     pub(super) has_met_computed_names: bool,
     /// The way that worked in the last probe.
     pub(super) way: Way,
+    /// Only a session of the read-only port has one.
+    pub exporter: Option<Box<Exporter>>,
 }
 
 impl Tracker {
@@ -119,6 +122,7 @@ impl Tracker {
             described: Vec::new(),
             has_met_computed_names: false,
             way: Way::Call,
+            exporter: None,
         }
     }
 
@@ -227,7 +231,7 @@ impl Tracker {
         had
     }
 
-    /// Whether a standby must not begin this SQL. It may tie the session to its backend, or act outside the transaction.
+    /// Whether a standby must not begin this SQL. It may write, tie the session to its backend, or act outside the transaction.
     pub fn needs_leader(&self, sql: &[u8]) -> bool {
         let ties = Effects::LASTING.without(Effects::WEAK_COMMIT | Effects::LOCAL_CONTEXT | Effects::SETS_LOCALLY);
         self.preview(sql).0.has(Effects::PINS | Effects::NEEDS_LEADER | ties)
@@ -273,6 +277,9 @@ impl Tracker {
         self.effects |= found.effects.only(Effects::LASTING | Effects::CHANGES | Effects::DDL | Effects::SETS);
         if found.effects.has(Effects::DYNAMIC) {
             self.note_change();
+        }
+        if let Some(exporter) = self.exporter.as_mut().filter(|_| found.effects.has(Effects::EXPORTS)) {
+            exporter.note();
         }
         self.doubts.note(found.effects);
         for (name, scope) in found.names {
@@ -455,6 +462,7 @@ impl Tap for Tracker {
 
     fn on_idle(&mut self) {
         self.unnamed.iter_mut().for_each(Unnamed::shrink);
+        self.exporter.iter_mut().for_each(|exporter| exporter.forget());
     }
 }
 

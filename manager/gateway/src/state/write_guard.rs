@@ -1,7 +1,9 @@
 //! Stops a reader that has moved from a standby to the leader before it lifts `default_transaction_read_only`.
 //! It catches the usual statements of applications and drivers. It is no privilege check: a routine can still switch the mode.
 
-use super::lexer::{Dialect, Lexer, Sink, Token};
+use super::effects::Effects;
+use super::lexer::Dialect;
+use super::scanner::scan;
 use crate::protocol::messages::{Parameters, read_parameter, take_text};
 use crate::relay::{Answer, Check, Reply, Request, Tap};
 
@@ -47,46 +49,9 @@ impl Tap for WriteGuard {
     }
 }
 
-/// How much of `READ WRITE`, or of a `SET` or `set_config` that turns the mode off, the last tokens were.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Matched {
-    Nothing,
-    Read,
-    Set,
-    Name,
-    All,
-}
-
-impl Sink for Matched {
-    fn on_token(&mut self, token: Token<'_>) {
-        let is_any = |words: &[&str]| match token {
-            Token::Word(text) | Token::Quoted(text) | Token::Literal { text, .. } => {
-                words.iter().any(|word| text.eq_ignore_ascii_case(word.as_bytes()))
-            }
-            _ => false,
-        };
-        *self = match (*self, token) {
-            (Self::All, _) | (Self::Read, Token::Word(b"write")) => Self::All,
-            (Self::Set, Token::Word(b"local" | b"session") | Token::Sign(b'(')) => Self::Set,
-            (Self::Set, _) if is_any(&["transaction_read_only", DEFAULT_READ_ONLY]) => Self::Name,
-            (Self::Name, Token::Word(b"to") | Token::Sign(b'=' | b',')) => Self::Name,
-            (Self::Name, _) if is_any(&["off", "false", "f", "no", "n", "0"]) => Self::All,
-            (_, Token::Word(b"read")) => Self::Read,
-            (_, Token::Word(b"set" | b"set_config")) => Self::Set,
-            _ => Self::Nothing,
-        };
-    }
-
-    fn expects_code(&self) -> bool {
-        false
-    }
-}
-
 fn asks_to_write(text: &[u8], dialect: Dialect) -> bool {
-    let (mut lexer, mut matched) = (Lexer::new(dialect), Matched::Nothing);
-    lexer.feed(text.split(|byte| *byte == 0).next().unwrap_or_default(), &mut matched);
-    lexer.finish(&mut matched);
-    matched == Matched::All
+    let sql = text.split(|byte| *byte == 0).next().unwrap_or_default();
+    scan(sql, dialect, &mut |_| {}).effects.has(Effects::READ_WRITE)
 }
 
 #[cfg(test)]
@@ -100,6 +65,7 @@ mod tests {
             "set session characteristics as transaction read write; select 1",
             "begin; set local transaction_read_only to false",
             "SET default_transaction_read_only=off",
+            "do $$ begin set transaction_read_only = off; end $$",
             "select pg_catalog.set_config('default_transaction_read_only', 'OFF', false)",
         ] {
             assert!(asks_to_write(sql.as_bytes(), Dialect::default()), "{sql}");

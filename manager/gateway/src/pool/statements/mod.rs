@@ -10,6 +10,5 @@ mod shelf;
 mod translator;
 
 pub use names::Names;
-pub use shape::shorten;
 pub use shelf::{Context, Shelf};
 pub use translator::{Statements, Translator};

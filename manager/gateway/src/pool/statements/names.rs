@@ -1,9 +1,10 @@
 //! The prepared statements of one pooled client, by the names that the client gave them.
 
-use super::shape::{Columns, Shape};
+use super::shape::Shape;
 use super::shelf::Number;
 use crate::protocol::messages::{self, Oid, take_text};
 use crate::protocol::wire::encode_message;
+use crate::state::Columns;
 use std::collections::HashMap;
 use std::sync::Arc;
 

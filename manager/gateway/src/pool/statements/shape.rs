@@ -1,6 +1,7 @@
 //! A prepared statement as its client knows it: the text, the types of the parameters, and the columns.
 
-use crate::protocol::messages::{self, Oid, take_text};
+use crate::protocol::messages::{self, Oid};
+use crate::state::{Columns, shorten};
 use sha2::{Digest, Sha256};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,28 +11,6 @@ static UNSHARED: AtomicU64 = AtomicU64::new(0);
 /// Equal for statements with the same text, parameter types and columns, unless the text [`depends_on_its_parse`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ShapeId(u128);
-
-/// A digest of the names, types and type modifiers of a result. Postgres compares the same before it uses an old statement.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Columns(u128);
-
-impl Columns {
-    /// Reads the body of a RowDescription, or the empty body of NoData.
-    pub fn read(body: &[u8]) -> Self {
-        let mut digest = Sha256::new();
-        let mut rest = body.get(2..).unwrap_or_default();
-        while let Some(name) = take_text(&mut rest)
-            && let Some((field, tail)) = rest.split_first_chunk::<18>()
-        {
-            digest.update(name);
-            digest.update([0]);
-            // The table and column number before, and the format after, may differ.
-            digest.update(&field[6..16]);
-            rest = tail;
-        }
-        Self(shorten(digest))
-    }
-}
 
 pub struct Shape {
     pub id: ShapeId,
@@ -63,9 +42,4 @@ fn depends_on_its_parse(sql: &[u8]) -> bool {
     let has_literal = sql.contains(&b'\'') || sql.windows(2).any(|pair| pair[0] == b'$' && !pair[1].is_ascii_digit());
     // The last two depend on `client_encoding` and `transform_null_equals`.
     has_literal || !sql.is_ascii() || count(b"null") > count(b" is null") + count(b" is not null")
-}
-
-/// The first 128 bits of a digest.
-pub fn shorten(digest: Sha256) -> u128 {
-    digest.finalize().iter().take(16).fold(0, |sum, byte| sum << 8 | u128::from(*byte))
 }

@@ -110,8 +110,8 @@ impl Shelf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::shape::Columns;
     use super::*;
+    use crate::state::Columns;
 
     #[test]
     fn the_statement_that_was_used_longest_ago_is_closed() {

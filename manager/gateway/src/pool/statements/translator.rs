@@ -1,12 +1,12 @@
 //! The tap that gives a client's statements the names that they have on the present backend.
 
 use super::names::{Known, Names, truncate};
-use super::shape::{Columns, Shape};
+use super::shape::Shape;
 use super::shelf::{Context, MISSING, Number, PREFIX, Shelf};
-use crate::pool::words::deallocated_name;
 use crate::protocol::messages::{self, Oid, take_text};
 use crate::protocol::wire::encode_message;
 use crate::relay::{Answer, Check, Edit, Outcome, Reply, Request, RequestId, Sent, Tap};
+use crate::state::{Columns, deallocated_name};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ fn find_deallocated(request: &Request<'_>) -> Option<Vec<u8>> {
         b'P' => request.head.get(find_name(request)?.1.len() + 1..)?,
         _ => return None,
     };
-    deallocated_name(sql).map(|name| truncate(&name).to_vec())
+    deallocated_name(sql)
 }
 
 /// An error that names Postgres' own routine, because drivers look at it to decide whether to prepare again.

@@ -12,7 +12,7 @@ use super::client::{Session, Start, Woken};
 use super::decision::{Member, Next, Work, decide};
 use super::ending::{Cause, Ending, Loss, judge_loss};
 use crate::backend::Backend;
-use crate::checks::shared_snapshots::ExportScan;
+use crate::checks::shared_snapshots::Exporter;
 use crate::protocol::wire::Fatal;
 use crate::relay::{Halt, Signal, Tap, Until};
 use crate::replicas::Need;
@@ -33,16 +33,20 @@ pub async fn drive(
     leave: Leave,
 ) -> Result<(), Ending> {
     let Some(first) = backend.as_deref() else { return Err(Ending::MemberLeft(None)) };
+    let exporter =
+        |reader| Exporter::new(&session.login.shared.snapshots, reader, first.target.member.endpoint.clone());
+    tracker.exporter = session.login.reader().map(exporter);
     let mut driver = Driver::new(&session.login, &session.cluster, first, tracker, access, leave);
-    let mut exports = session.login.reader().map(|reader| {
-        Box::new(ExportScan::new(&session.login.shared.snapshots, reader, first.target.member.endpoint.clone()))
-    });
     let (mut moves, mut notifier) = (session.moves, None);
     loop {
         session.take_signals()?;
         let Some(current) = backend.as_deref_mut() else { return Err(Ending::MemberLeft(None)) };
         if std::mem::replace(&mut moves, session.moves) != session.moves {
-            exports.iter_mut().for_each(|exports| exports.follow(current.target.member.endpoint.clone()));
+            driver
+                .tracker
+                .exporter
+                .iter_mut()
+                .for_each(|exporter| exporter.follow(current.target.member.endpoint.clone()));
             notifier = None;
         }
         let notifier = notifier.get_or_insert_with(|| {
@@ -93,7 +97,7 @@ pub async fn drive(
         session.relay.need_safe_points((facts.is_checked || !session.pinned.is_empty()) && !is_replication);
         let is_guarded = driver.was_on_standby && current.target.leads.is_some();
         let mut guard = is_guarded.then(|| WriteGuard::new(&current.parameters));
-        let mut taps = ((guard.as_mut(), &mut *driver.tracker, notifier), exports.as_deref_mut(), &mut *extra);
+        let mut taps = ((guard.as_mut(), &mut *driver.tracker, notifier), &mut *extra);
         match session.relay.run(&mut session.stream, current, until, &mut taps).await {
             Halt::Signal | Halt::SafePoint | Halt::Request => {}
             Halt::MemberLost { last_words } => driver.lost = Some((judge_loss(last_words.as_deref()), last_words)),

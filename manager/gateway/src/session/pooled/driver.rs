@@ -1,7 +1,7 @@
 //! What a pooled session remembers between two transactions, and how it follows the routes while it has no backend.
 
 use crate::backend::Way;
-use crate::checks::shared_snapshots::ExportScan;
+use crate::checks::shared_snapshots::Exporter;
 use crate::login::oids::Oids;
 use crate::pool::{Kind, Pool, Statements, Tenant, calc_kind};
 use crate::protocol::messages::Parameters;
@@ -84,7 +84,6 @@ pub struct Driver {
     pub tenant: Tenant,
     pub tracker: Tracker,
     pub statements: Statements,
-    pub exports: Option<Box<ExportScan>>,
     /// The parameters that the client has been told.
     pub told: Parameters,
     /// A seat stays after the routes have dropped its member, until the next request finds another.
@@ -116,7 +115,6 @@ impl Driver {
             tenant: Tenant::new(startup, session.login.oids.map(|oids| oids.role)),
             tracker: Tracker::pooled(&told),
             statements: Statements::default(),
-            exports: None,
             told,
             write_seat: None,
             read_seat: None,
@@ -144,9 +142,8 @@ impl Driver {
 
     pub fn take_seat(&mut self, session: &mut Session, access: Access, target: Target) {
         if let Some(reader) = session.login.reader() {
-            let scan =
-                || Box::new(ExportScan::new(&session.login.shared.snapshots, reader, target.member.endpoint.clone()));
-            self.exports.get_or_insert_with(scan);
+            let exporter = || Exporter::new(&session.login.shared.snapshots, reader, target.member.endpoint.clone());
+            self.tracker.exporter.get_or_insert_with(exporter);
         }
         let seat = Seat::new(session, access, target, self.seat(access).map(|seat| seat.defaults));
         let (before, after) = (self.seat(access).map(|seat| (seat.member(), seat.kind)), seat.as_ref());

@@ -45,15 +45,15 @@ impl Driver {
             session.entry.set_alarm(now, now + PIPELINE_SLICE);
             until = Until::Drained;
         }
-        if let Some(exports) = &mut self.exports {
-            exports.follow(shared.backend.target.member.endpoint.clone());
+        if let Some(exporter) = &mut self.tracker.exporter {
+            exporter.follow(shared.backend.target.member.endpoint.clone());
         }
         self.statements.has_set = false;
         let (settings, client) = (shared.setup_of(&self.tenant).context, Context::Client(self.tenant.identity.id.0));
         loop {
             let (statements, shelf) = (&mut self.statements, &mut shared.shelf);
             let translator = Translator { statements, shelf, settings, client, may_move: false };
-            let watchers = (&mut self.tracker, self.exports.as_deref_mut(), may_replay.then_some(ReplayWrites));
+            let watchers = (&mut self.tracker, may_replay.then_some(ReplayWrites));
             let mut taps = (&mut *reset, watchers, translator);
             let halt = session.relay.run(&mut session.stream, &mut shared.backend, until, &mut taps).await;
             let target = &shared.backend.target;
