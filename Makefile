@@ -336,6 +336,6 @@ GIGABYTES ?= 2
 
 .PHONY: bench-backup
 bench-backup: ## Measure backups and restores beside pgBackRest and pg_basebackup, as root
-	@scripts/setup.sh build postgres pgbackrest
+	@scripts/setup.sh build postgres test pgbackrest seaweedfs
 	cargo build --release $(LOCKED) -p pgstead
 	scripts/bench-backup.py target/release/pgstead $(GIGABYTES) $(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) $(OPTIONS)

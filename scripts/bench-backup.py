@@ -2,11 +2,12 @@
 """Measures backups and restores of pgstead beside pgBackRest and pg_basebackup, in turns, and prints medians. Run it as root.
 
   backups   full and incremental backups, and restores
+  s3        the same with both repositories in a bucket of SeaweedFS, over TLS on loopback
   undo      a dropped table of 10 MB and a restore from a snapshot, at GIGABYTES and at a tenth; a search of GIGABYTES of WAL
   accident  10,000 deleted rows back in place, at GIGABYTES and at a tenth, and the longest wait of a writer to their table
   shipping  the daemon's CPU time for sending WAL
 
-pgstead and the others each have a Postgres with the same tables. Repositories are folders on the same disk.
+pgstead and the others each have a Postgres with the same tables. Repositories are on the same disk.
 Times are those of whole commands. CPU time is that of the whole machine.
 """
 import argparse
@@ -24,7 +25,7 @@ import tempfile
 import time
 from pathlib import Path
 
-PARTS = ["backups", "undo", "accident", "shipping"]
+PARTS = ["backups", "s3", "undo", "accident", "shipping"]
 ORDERS = 78_000  # 10 MB with the index
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -42,6 +43,18 @@ postgres = max(Path("/usr/lib/postgresql").glob("*/bin"))
 os.environ.update(PATH=f"{folder}:{postgres}:{os.environ['PATH']}", PGSTEAD_CONFIG=f"{folder}/node.toml",
                   PGSTEAD_PROFILE=f"{folder}/node/secrets/admin.json", PGBACKREST_CONFIG=f"{folder}/peer.conf", PGBACKREST_STANZA="peer")
 figures = {}
+s3_port: int | None = None
+
+
+def repository() -> str:
+    bucket = f"s3://backups/near --endpoint https://127.0.0.1:{s3_port} --credentials-file s3.toml --ca-file s3.crt"
+    return f"--url {bucket if s3_port else folder / 'near'} --recovery-key-file key"
+
+
+def peer_repository() -> str:
+    bucket = ("repo1-type=s3\nrepo1-path=/peer\nrepo1-s3-bucket=backups\nrepo1-s3-endpoint=127.0.0.1\nrepo1-s3-region=us-east-1\n"
+              f"repo1-s3-uri-style=path\nrepo1-s3-key=deleter\nrepo1-s3-key-secret=secret\nrepo1-storage-port={s3_port}\nrepo1-storage-verify-tls=n")
+    return bucket if s3_port else f"repo1-path={folder}/peer-repo"
 
 
 def run(command):
@@ -112,7 +125,7 @@ def start_node(program):
     with socket.create_server(("127.0.77.1", 0)) as free:
         (folder / "node.toml").write_text(f'name = "bench"\nhost = "127.0.77.1"\nport = {free.getsockname()[1]}\ndata_dir = "{folder}/node"\n')
     run("pgstead init && pgstead repository new-key >key && (pgstead node run >node.log 2>&1 & echo $! >node.pid)")
-    until(lambda: run(f"pgstead repository add near --url {folder}/near --recovery-key-file key"))
+    until(lambda: run(f"pgstead repository add near {repository()}"))
     run("pgstead cluster create app --members 1 --set shared_buffers=128MB")
     own = next(folder.glob("node/run/*/.s.PGSQL.*[0-9]"))
     return f"host={own.parent} port={own.suffix[1:]} dbname=app"
@@ -120,7 +133,7 @@ def start_node(program):
 
 def start_peer():
     (folder / "peer.conf").write_text(
-        f"[global]\nrepo1-path={folder}/peer-repo\nlock-path={folder}\nspool-path={folder}\nlog-level-file=off\nprocess-max={os.cpu_count()}\n"
+        f"[global]\n{peer_repository()}\nlock-path={folder}\nspool-path={folder}\nlog-level-file=off\nprocess-max={os.cpu_count()}\n"
         f"compress-type=zst\ncompress-level=1\nrepo1-bundle=y\nstart-fast=y\n[peer]\npg1-path={folder}/peer\npg1-socket-path={folder}\n")
     run("initdb -k peer")
     with open(folder / "peer/postgresql.conf", "a") as settings:
@@ -132,14 +145,20 @@ def start_peer():
 def start():
     servers = start_node(binary), start_peer()
     for server in servers:
-        run(f'pgbench -i -q -s {scale} "{server}"')
+        # pgbench's own rows are mostly blanks, which compress twentyfold.
+        run(f'pgbench -i -I dt "{server}"')
+        sql(server, f"INSERT INTO pgbench_branches SELECT generate_series(1, {scale}), 0; "
+                    f"INSERT INTO pgbench_tellers SELECT id, (id + 9) / 10, 0 FROM generate_series(1, {scale * 10}) id; "
+                    "INSERT INTO pgbench_accounts SELECT id, (id + 99999) / 100000, 0, encode(sha512(int4send(id)), 'hex')::char(84) "
+                    f"FROM (SELECT generate_series(1, {scale * 100_000}) AS id) ids")
+        run(f'pgbench -i -I vp "{server}"')
         sql(server, "CHECKPOINT")
     run("pgstead cluster update app --repository near && pgstead backup create app && pgbackrest --archive-timeout=600 check")
     return servers
 
 
 def one_round(number, own, peer):
-    packs, sets = "near/clusters/*/packs/*", "peer-repo/backup/peer/2*/**/*"
+    packs, sets = ["store/*/*.dat"] * 2 if s3_port else ("near/clusters/*/packs/*", "peer-repo/backup/peer/2*/**/*")
     for point, ours, theirs in ("full", "--full", "full"), ("incremental", "", "incr"):
         for server, data, who, command, into in ((own, "node", "pgstead", f"pgstead backup create app {ours}", packs),
                                                  (peer, "peer", "pgBackRest", f"pgbackrest backup --type={theirs}", sets)):
@@ -150,7 +169,7 @@ def one_round(number, own, peer):
             run(f"find {data} -path '*/base/*' -type f -exec cat {{}} + >/dev/null")
             measure(point, who, command, into)
     measure("full", "pg_basebackup", f'pg_basebackup -d "{peer}" -D copy -c fast -Ft -Z client-zstd:1', "copy/base*")
-    for who, command in (("pgstead", f"pgstead backup fetch app --url {folder}/near --recovery-key-file key --into copy"),
+    for who, command in (("pgstead", f"pgstead backup fetch app {repository()} --into copy"),
                          ("pgBackRest", f"pgbackrest restore --pg1-path={folder}/copy")):
         run("rm -r copy")
         measure("restore of the files", who, command)
@@ -205,6 +224,28 @@ def backups():
     print(f"a lone row is in the repository after {max(lone_rows(own)):.1f} s at most")
     for who, server, backup in ("pgstead", own, "pgstead backup create app --full"), ("pgBackRest", peer, "pgbackrest backup --type=full"):
         print(f"pgbench is {statistics.median(slowdown(server, backup) for _ in range(rounds)):.0f} % slower during backups by {who}")
+
+
+def s3() -> None:
+    global s3_port
+    shutil.chown(folder, "postgres", "postgres")
+    run("mkdir store && openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=store -keyout s3.key -out s3.crt")
+    (folder / "s3.toml").write_text('access_key_id = "deleter"\nsecret_access_key = "secret"\n')
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        s3_port = free.getsockname()[1]
+    tls = [f"-s3.port.https={s3_port}", f"-s3.cert.file={folder}/s3.crt", f"-s3.key.file={folder}/s3.key", "-volume.max=1024"]
+    root = Path(__file__).resolve().parent.parent
+    env = {**os.environ, "TMPDIR": f"{folder}/store", "PATH": f"{os.environ['PATH']}:{root}/target/seaweedfs/bin"}
+    with subprocess.Popen([root / "target/python/bin/python", root / "tests/cluster/seaweedfs.py", *tls], env=env,
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as store:
+        if not store.stdout or not store.stdout.readline():
+            raise RuntimeError("SeaweedFS has not started; run scripts/setup.sh test seaweedfs")
+        own, peer = start()
+        for number in range(rounds):
+            one_round(number, own, peer)
+        print(f"{backup_size():.2f} GB on S3, medians of {rounds} rounds, {run('pgbackrest version')}")
+        print_figures()
+    s3_port = None
 
 
 def grow(own, peer, added):
@@ -363,6 +404,8 @@ def shipping():
 
 if "backups" in options.only:
     in_empty_folder(backups)
+if "s3" in options.only:
+    in_empty_folder(s3)
 if "undo" in options.only:
     in_empty_folder(undo)
 if "accident" in options.only:

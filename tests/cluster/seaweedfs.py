@@ -1,7 +1,7 @@
 """SeaweedFS with the bucket `backups` on free loopback ports. It prints the S3 port, and ends with its input.
 
 The keys `deleter` and `writer` have the secret `secret`. `writer` cannot delete.
-The program is `PGSTEAD_WEED`, or `weed` in the path.
+The program is `PGSTEAD_WEED`, or `weed` in the path. It gets this script's arguments as further options.
 """
 
 import json
@@ -81,7 +81,7 @@ def main() -> None:
             "s3.port.iceberg": 0,
         }
         command = [os.environ.get("PGSTEAD_WEED", "weed"), f"-logdir={folder}", "server"]
-        command += [f"-{name}={value}" for name, value in options.items()]
+        command += [f"-{name}={value}" for name, value in options.items()] + sys.argv[1:]
         with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as weed:
             try:
                 create_bucket(ports["s3.port"])
