@@ -21,6 +21,8 @@ MODES = ["session", "pooled", "session-switchovers", "pooled-switchovers"]
 ROLE = PASSWORD = "suites"
 SPEC = """members = 2
 [settings]
+# As in pg_regress. EXPLAIN would print ids that depend on OIDs, and a promotion skips some OIDs.
+compute_query_id = "regress"
 jit = "off"
 max_prepared_transactions = 10
 [gateway]
