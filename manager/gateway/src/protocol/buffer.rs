@@ -14,29 +14,42 @@ thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
+// A select calls the next three functions about 40 times, and most calls have nothing to do. So only their tests are inlined.
+
 /// Gives memory to a buffer that has none.
+#[inline]
 pub fn lend(buffer: &mut Vec<u8>) {
     if buffer.capacity() == 0 {
-        *buffer = KEPT.with_borrow_mut(Vec::pop).unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES));
+        *buffer = take_kept();
     }
 }
 
 /// Makes room for one read.
+#[inline]
 pub fn make_room(buffer: &mut Vec<u8>) {
+    lend(buffer);
     if buffer.capacity() < BUFFER_BYTES {
-        let small = std::mem::take(buffer);
-        lend(buffer);
+        let small = std::mem::replace(buffer, take_kept());
         buffer.extend_from_slice(&small);
     }
     buffer.reserve(BUFFER_BYTES / 2);
 }
 
 /// Takes the memory of an empty buffer back.
+#[inline]
 pub fn give_back(buffer: &mut Vec<u8>) {
-    if !buffer.is_empty() || buffer.capacity() == 0 {
-        return;
+    if buffer.is_empty() && buffer.capacity() > 0 {
+        keep(std::mem::take(buffer));
     }
-    let buffer = std::mem::take(buffer);
+}
+
+#[inline(never)]
+fn take_kept() -> Vec<u8> {
+    KEPT.with_borrow_mut(Vec::pop).unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES))
+}
+
+#[inline(never)]
+fn keep(buffer: Vec<u8>) {
     if (BUFFER_BYTES..=KEPT_BYTES_MAX).contains(&buffer.capacity()) {
         KEPT.with_borrow_mut(|kept| {
             if kept.len() < KEPT_MAX {

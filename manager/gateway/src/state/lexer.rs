@@ -129,17 +129,21 @@ enum State {
     DollarQuoted(usize),
 }
 
-const WORD_BYTES: [bool; 256] = {
-    let (mut table, mut byte) = ([true; 256], 0u8);
-    while byte < 128 {
-        table[byte as usize] = byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$';
-        byte += 1;
+/// Each byte of a word in lower case, and 0 for every other byte.
+const IN_WORD: [u8; 256] = {
+    let (mut table, mut at) = ([0; 256], 0);
+    while at < 256 {
+        let byte = at as u8;
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 128..) {
+            table[at] = byte.to_ascii_lowercase();
+        }
+        at += 1;
     }
     table
 };
 
 fn is_word_byte(byte: u8) -> bool {
-    WORD_BYTES[usize::from(byte)]
+    IN_WORD[usize::from(byte)] != 0
 }
 
 /// The text of the current token.
@@ -324,21 +328,24 @@ impl Lexer {
 
     #[inline(always)]
     fn read_word(&mut self, rest: &[u8], sink: &mut impl Sink) -> (State, usize) {
-        for (at, &byte) in rest.iter().enumerate() {
-            if !is_word_byte(byte) {
-                let (state, taken) = match (byte, self.text.identifier()) {
-                    (b'\'', b"e") => self.open(Quoting::Escapes, sink),
-                    (b'&', b"u") => (State::UnicodePrefix, 1),
-                    (_, word) => emit(sink, Token::Word(word)),
-                };
-                return (state, at + taken);
+        let mut length = self.text.length;
+        let end = rest.iter().position(|byte| {
+            let lower = IN_WORD[usize::from(*byte)];
+            if lower != 0 && length < IDENTIFIER_BYTES_MAX {
+                self.text.head[length] = lower;
+                length += 1;
             }
-            if self.text.length < IDENTIFIER_BYTES_MAX {
-                self.text.head[self.text.length] = byte.to_ascii_lowercase();
-                self.text.length += 1;
-            }
-        }
-        (State::Word, rest.len())
+            lower == 0
+        });
+        self.text.length = length;
+        let Some(at) = end else { return (State::Word, rest.len()) };
+        let (state, taken) = match (rest[at], self.text.identifier()) {
+            (b'\'', b"e") => self.open(Quoting::Escapes, sink),
+            (b'&', b"u") => (State::UnicodePrefix, 1),
+            // Most words end with a blank, which then needs no step of its own.
+            (byte, word) => (emit(sink, Token::Word(word)).0, usize::from(byte == b' ')),
+        };
+        (state, at + taken)
     }
 
     fn open(&mut self, quoting: Quoting, sink: &impl Sink) -> (State, usize) {
