@@ -44,7 +44,8 @@ fn offences(text: &str) -> Vec<(usize, &'static str)> {
                 || CALLS.iter().any(|call| line.contains(&format!("{call}\"{program}\")")))
         };
         let starts_file = line.contains(".file_of(") && (line.contains("Command::new(") || line.contains("Run::new("));
-        let named = PROGRAMS.iter().copied().find(builds_path);
+        let named =
+            PROGRAMS.iter().copied().filter(|program| line.contains('"') && line.contains(program)).find(builds_path);
         named.or(INDIRECT.iter().copied().find(|call| line.contains(call))).or(starts_file.then_some("file_of"))
     };
     code_lines(product).filter_map(|(number, line)| Some((number, offence(line)?))).collect()
