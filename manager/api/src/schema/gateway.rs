@@ -39,8 +39,8 @@ pub struct GatewaySchema {
     /// Default `false`.
     #[schema(required = false)]
     forward_writes: bool,
-    /// Which member serves a read-only session: `nearest`, `nearest-any` (also the leader) or `spread`. The default is `nearest`. It is
-    /// `spread` for a cluster from before this key, and for its copies.
+    /// Which member serves a read-only session: `nearest`, `nearest-any` (also the leader) or `spread`. The default is `nearest`.
+    /// A cluster that an earlier version created without this key keeps `spread`, and so do its copies.
     #[schema(required = false, value_type = Option<String>)]
     reads: Option<Reads>,
     /// Whether clients may reach the cluster on the deployment's shared port. Default `false`.
