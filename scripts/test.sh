@@ -22,7 +22,7 @@ tier=${1-}
 cargo_options=(--workspace ${CI:+--locked})
 filter=${2-}
 [[ ! $filter =~ ^[[:alnum:]_:]+$ ]] || filter="test($filter)"
-if [ "$tier" = quick ]; then
+if [[ $tier = quick || $tier = wide ]]; then
     # The real deployments are an ordinary site, on the newest Postgres that this machine has and that pgstead knows.
     # The pinned builds before 17 have no ICU.
     known=$(sed -n 's/^pub const NEWEST: u16 = \(.*\);$/\1/p' manager/types/src/majors.rs)
@@ -30,10 +30,10 @@ if [ "$tier" = quick ]; then
         sed -n 's|.*/\([0-9][0-9]\)[.0-9]*/bin/postgres$|\1|p' | sort -n | while read -r major; do ((major > known)) || echo "$major"; done | tail -n 1)
     export PGSTEAD_TEST_SITE=${PGSTEAD_TEST_SITE:-ordinary} PGSTEAD_TEST_MAJOR=${PGSTEAD_TEST_MAJOR:-$newest}
     echo "test: the testbeds run Postgres $PGSTEAD_TEST_MAJOR" >&2
-    if [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
-        echo "test: the data of earlier releases is NOT opened, because that needs Debian's Postgres 15" >&2
-        filter="(${filter:-all()}) - test(data_of_releases::quick::)"
-    fi
+fi
+if [ "$tier" = quick ] && [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
+    echo "test: the data of earlier releases is NOT opened, because that needs Debian's Postgres 15" >&2
+    filter="(${filter:-all()}) - test(data_of_releases::quick::)"
 fi
 chosen=(--profile "$tier" ${filter:+--filterset "$filter"})
 # Tests with real processes wait more than they compute.

@@ -90,6 +90,12 @@ impl Node {
     pub fn log(&self) -> PathBuf {
         self.folder.join("daemon.log")
     }
+    /// Gives the node this installation of Postgres in place of the testbed's, from its next start on.
+    pub fn use_postgres(&self, bin: &Path) -> anyhow::Result<()> {
+        let text = fs::read_to_string(self.config())?;
+        let kept: String = text.split_inclusive('\n').filter(|line| !line.starts_with("postgres_bin")).collect();
+        Ok(fs::write(self.config(), format!("postgres_bin = [{bin:?}]\n{kept}"))?)
+    }
 }
 
 /// A running deployment. Dropping it kills its processes and removes its directory. `PGSTEAD_KEEP=1` keeps the directory with the logs.

@@ -12,7 +12,7 @@ pub(crate) const WITH_ICU: &str = "TEMPLATE template0 LOCALE_PROVIDER icu ICU_LO
 /// The settings of an ordinary site's clusters.
 const ORDINARY: [(&str, &str); 2] = [("timezone", "Europe/Berlin"), ("shared_preload_libraries", "pg_stat_statements")];
 
-/// Whether the tests' clusters are those of an ordinary site. `scripts/test.sh` sets the variable for the quick tier.
+/// Whether the tests' clusters are those of an ordinary site. `scripts/test.sh` sets the variable for the quick and the wide tier.
 fn is_ordinary() -> bool {
     std::env::var_os("PGSTEAD_TEST_SITE").is_some_and(|site| site == "ordinary")
 }
@@ -27,14 +27,22 @@ pub fn make_ordinary(spec: &mut ClusterSpec) {
     }
 }
 
-/// The same as options of `cluster create`.
-pub fn ordinary_options() -> String {
-    let settings = ORDINARY.map(|(name, value)| format!("--set {name}={value}")).join(" ");
-    if is_ordinary() { format!("--locale {LOCALE} {settings}") } else { String::new() }
+/// The same for the options of `cluster create`.
+pub fn with_ordinary_options(options: &str) -> String {
+    let mut all = options.to_string();
+    if is_ordinary() && !options.contains("--image") {
+        if !options.contains("--locale") && !options.contains("--encoding") {
+            all += &format!(" --locale {LOCALE}");
+        }
+        for (name, value) in ORDINARY.into_iter().filter(|(name, _)| !options.contains(name)) {
+            all += &format!(" --set {name}={value}");
+        }
+    }
+    all
 }
 
 /// Gives a new cluster of an ordinary site a second role, and a database with an ICU locale that has an index on text.
-/// `superuser` connects to a database of that cluster.
+/// On a build without ICU, that database has the cluster's locale. `superuser` connects to a database of that cluster.
 pub(super) async fn add_objects(
     spec: &ClusterSpec,
     superuser: impl AsyncFn(&'static str) -> anyhow::Result<Client>,
@@ -44,7 +52,9 @@ pub(super) async fn add_objects(
     }
     let session = superuser("postgres").await?;
     session.batch_execute("CREATE ROLE büro").await?;
-    session.batch_execute(&format!("CREATE DATABASE {ICU_DATABASE} OWNER büro {WITH_ICU}")).await?;
+    let has_icu = !session.query("SELECT FROM pg_collation WHERE collname = 'de-DE-x-icu'", &[]).await?.is_empty();
+    let locale = if has_icu { WITH_ICU } else { "" };
+    session.batch_execute(&format!("CREATE DATABASE {ICU_DATABASE} OWNER büro {locale}")).await?;
     let words = "CREATE TABLE words (word text PRIMARY KEY); INSERT INTO words VALUES ('ä'), ('Z')";
     Ok(superuser(ICU_DATABASE).await?.batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {words}")).await?)
 }

@@ -66,7 +66,7 @@ async fn a_copied_client_address_is_named_with_the_strings() -> anyhow::Result<(
         std::fs::write(node.config(), format!("client_address = \"127.0.1.2\"\n{text}"))?;
     }
     bed.found_and_join().await?;
-    bed.run_command("cluster create app --members 2").await?;
+    bed.create("app", "--members 2").await?;
     let warns = async || match bed.pgstead(&["cluster", "connection", "app"]).await {
         Ok(said) if said.stderr.matches("has no client_address").count() == 1 => Ok(()),
         other => Err(format!("{other:?}")),

@@ -45,8 +45,7 @@ async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_
     for path in [&package.control, &package.library] {
         fs::rename(path, hidden(path))?;
     }
-    let config = bed.node(4).config();
-    fs::write(&config, format!("postgres_bin = [{bin:?}]\n{}", fs::read_to_string(&config)?))?;
+    bed.node(4).use_postgres(&bin)?;
     bed.found().await?;
     for number in 2..=4 {
         bed.join(number).await?;

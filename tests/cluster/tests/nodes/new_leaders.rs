@@ -16,7 +16,7 @@ async fn shows(bed: &Bed, what: &str, query: &str) -> anyhow::Result<()> {
 #[tokio::test]
 async fn tables_that_were_due_get_their_maintenance_and_no_other_is_touched() -> anyhow::Result<()> {
     let bed = Bed::start(3).await?;
-    bed.run_command("cluster create app --set autovacuum_naptime=1h").await?;
+    bed.create("app", "--set autovacuum_naptime=1h").await?;
     let client = session(&bed.read_write("app").await?).await?;
     for name in ["emptied", "thinned", "grown", "resting", "exempt", "locked"] {
         client.batch_execute(&format!("create table {name} as select generate_series(1, 100000) id")).await?;
@@ -61,7 +61,7 @@ async fn tables_that_were_due_get_their_maintenance_and_no_other_is_touched() ->
 #[tokio::test]
 async fn a_returning_leader_counts_again_and_vacuums_toast_and_trusts_no_temporary_type() -> anyhow::Result<()> {
     let bed = Bed::start(3).await?;
-    bed.run_command("cluster create app --set autovacuum_naptime=1h").await?;
+    bed.create("app", "--set autovacuum_naptime=1h").await?;
     let (first, client) = (bed.leader_node("app").await?, session(&bed.read_write("app").await?).await?);
     // `ANALYZE` runs the function of the index. The walk would then run the check of the domain as the superuser.
     let tables = "create table planting as select 1 id; \

@@ -19,9 +19,7 @@ async fn preloaded(bed: &Bed) -> anyhow::Result<String> {
 async fn install_without_statements(bed: &Bed, node: usize) -> anyhow::Result<()> {
     let (bin, hstore) = install_into(&bed.node(node).folder.join("installed")).await?;
     fs::remove_file(hstore.library.parent().context("the libraries")?.join("pg_stat_statements.so"))?;
-    let config = bed.node(node).config();
-    fs::write(&config, format!("postgres_bin = [{bin:?}]\n{}", fs::read_to_string(&config)?))?;
-    Ok(())
+    bed.node(node).use_postgres(&bin)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

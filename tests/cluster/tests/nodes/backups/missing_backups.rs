@@ -35,7 +35,7 @@ async fn missing_backups_are_said_until_there_is_a_repository_or_none_is_needed(
 async fn a_standby_that_finds_an_empty_directory_for_the_repository_is_named() -> anyhow::Result<()> {
     let bed = Bed::start(2).await?;
     bed.run_command("repository add near --url @/near --no-encryption").await?;
-    bed.run_command("cluster create app --members 1 --repository near").await?;
+    bed.create("app", "--members 1 --repository near").await?;
     bed.wait_protected("app").await?;
     let other = bed.others(bed.leader_node("app").await?)[0];
 

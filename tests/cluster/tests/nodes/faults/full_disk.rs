@@ -246,7 +246,7 @@ fn a_full_pool_refuses_a_table_recovery_until_space_is_freed() -> anyhow::Result
             bed.lab()?.give(1, &bed.folder().join("near"))?;
             fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
             bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
-            bed.run_command("cluster create app --members 1 --repository near").await?;
+            bed.create("app", "--members 1 --repository near").await?;
             bed.sql("app", "create table t as select 1 as id").await?;
             bed.wait_protected("app").await?;
             bed.sql("app", "drop table t").await?;

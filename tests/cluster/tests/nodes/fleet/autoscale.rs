@@ -9,7 +9,7 @@ use pgstead_types::autoscale::{Role, Verdict};
 async fn start(options: &str) -> anyhow::Result<Bed> {
     let bed = Bed::start(3).await?;
     let delays = "--autoscale grow_after=1s --autoscale shrink_after=3s";
-    bed.run_command(&format!("cluster create app --members 2 {delays} {options}")).await?;
+    bed.create("app", &format!("--members 2 {delays} {options}")).await?;
     Ok(bed)
 }
 

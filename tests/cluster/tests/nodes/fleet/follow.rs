@@ -64,7 +64,7 @@ async fn a_table_comes_back_from_one_worker_to_another() -> anyhow::Result<()> {
     for node in [1, 2, 3, 5] {
         insist(&bed, &format!("node cordon n{node}")).await?;
     }
-    bed.run_command("cluster create app --members 1 --repository near").await?;
+    bed.create("app", "--members 1 --repository near").await?;
     bed.sql("app", "create table if not exists t as select 1 as id").await?;
     bed.wait_protected("app").await?;
     bed.sql("app", "drop table if exists t").await?;

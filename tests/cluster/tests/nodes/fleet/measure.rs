@@ -37,7 +37,7 @@ fn has(view: &TopView, cluster: &str, holds: impl Fn(&LoadView) -> bool) -> bool
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn top_tells_a_busy_cluster_from_its_idle_neighbour() -> anyhow::Result<()> {
     let bed = small_hosts(1).await?;
-    bed.run_command("cluster create busy --members 1 --cpu 0.5 --memory 768MB").await?;
+    bed.create("busy", "--members 1 --cpu 0.5 --memory 768MB").await?;
     // A spec that earlier builds accept is not refused.
     let said = bed.run_with_stderr("cluster create idle --members 1 --memory 512MB").await?;
     ensure!(said.contains("idle-1 overcommits node"), "{said}");
@@ -113,8 +113,8 @@ async fn simultaneous_requests_get_only_the_room_that_exists() -> anyhow::Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_member_is_replaced_although_the_spare_node_is_full() -> anyhow::Result<()> {
     let mut bed = small_hosts(3).await?;
-    bed.run_command("cluster create app --members 2 --cpu 1").await?;
-    bed.run_command("cluster create other --members 1 --cpu 1").await?;
+    bed.create("app", "--members 2 --cpu 1").await?;
+    bed.create("other", "--members 1 --cpu 1").await?;
     let standby = *bed.standbys("app").await?.first().context("a standby")?;
     let member = bed.member_on("app", standby).await?;
     bed.expect_refusal(&format!("member move {}", member.name), "CPU").await?;

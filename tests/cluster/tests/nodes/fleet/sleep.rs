@@ -38,7 +38,7 @@ async fn put_to_sleep(bed: &Bed) -> anyhow::Result<()> {
 
 async fn start(nodes: usize, options: &str) -> anyhow::Result<Bed> {
     let bed = Bed::start_with(Setup { nodes, ..Setup::default() }.with_short_waits()).await?;
-    bed.run_command(&format!("cluster create app --members {nodes} {options}")).await?;
+    bed.create("app", &format!("--members {nodes} {options}")).await?;
     bed.sql("app", "create table if not exists t (id int primary key)").await?;
     bed.insert(1).await?;
     Ok(bed)

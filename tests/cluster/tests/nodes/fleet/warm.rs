@@ -43,7 +43,7 @@ async fn by_server(sessions: &[Client]) -> anyhow::Result<BTreeMap<String, Vec<&
 async fn a_warm_standby_becomes_a_reader_is_drained_and_replaces_a_lost_host_without_a_copy() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(three_nodes()).await?;
     bed.expect_refusal("cluster create app --members 1 --warm 1", "one member has no warm standby").await?;
-    bed.run_command("cluster create app --members 2 --warm 1").await?;
+    bed.create("app", "--members 2 --warm 1").await?;
     let writers = bed.writers().await?;
     let warm = extras(&bed, &[Duty::Warm]).await?.remove(0);
     bed.expect_refusal(&format!("cluster switchover app --to {}", warm.name), "does not lead").await?;
@@ -77,7 +77,7 @@ async fn a_warm_standby_becomes_a_reader_is_drained_and_replaces_a_lost_host_wit
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_standby_that_is_ahead_of_the_new_leader_is_rebuilt_and_fills_in() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(three_nodes()).await?;
-    bed.run_command("cluster create app --members 2 --warm 1 --replace-after 1h").await?;
+    bed.create("app", "--members 2 --warm 1 --replace-after 1h").await?;
     let warm = extras(&bed, &[Duty::Warm]).await?.remove(0);
     let (leader, target) = (bed.leader_node("app").await?, bed.read_write("app").await?);
     let standby =
@@ -167,7 +167,7 @@ async fn plans(bed: &Bed, target: &Target, expected: &str) -> anyhow::Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn rebalancing_switches_a_leader_over_once_but_never_empties_unlogged_tables() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(three_nodes()).await?;
-    bed.run_command("cluster create app --members 2").await?;
+    bed.create("app", "--members 2").await?;
     bed.sql("app", "CREATE UNLOGGED TABLE IF NOT EXISTS carts AS SELECT 1").await?;
     let (busy, target) = (bed.leader_node("app").await?, bed.read_write("app").await?);
     shrink(&mut bed, busy)?;
@@ -185,7 +185,7 @@ async fn rebalancing_switches_a_leader_over_once_but_never_empties_unlogged_tabl
 #[tokio::test(flavor = "multi_thread")]
 async fn rebalancing_moves_a_standby_unless_it_has_snapshots() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(three_nodes()).await?;
-    bed.run_command("cluster create app --members 2").await?;
+    bed.create("app", "--members 2").await?;
     let (busy, target) = (bed.standbys("app").await?[0], bed.read_only("app").await?);
     let standby = bed.member_on("app", busy).await?;
     bed.run_command(&format!("snapshot create app --member {}", standby.name)).await?;
@@ -206,7 +206,7 @@ mod long {
     #[ignore = "a host must be silent for a minute, twice"]
     async fn an_early_copy_ends_when_the_host_returns_and_takes_over_when_it_does_not() -> anyhow::Result<()> {
         let mut bed = Bed::start_with(Setup { nodes: 4, ..three_nodes() }).await?;
-        bed.run_command("cluster create app --replace-after 1h").await?;
+        bed.create("app", "--replace-after 1h").await?;
         let silent = bed.standbys("app").await?.into_iter().max().context("no standby")?;
         bed.kill_node(silent)?;
         extras(&bed, &[Duty::Warm]).await?;
@@ -232,7 +232,7 @@ mod long {
 async fn begin_limited_copy() -> anyhow::Result<(Bed, Client, Tick)> {
     let config = "disk_rate = \"100MB\"\nnetwork_rate = \"4MB\"".to_string();
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
-    bed.run_command("cluster create app --members 2").await?;
+    bed.create("app", "--members 2").await?;
     let on_leader = bed.superuser("app", "app").await?;
     let begun = Tick::now();
     bed.run_command("cluster update app --warm 1 --no-wait").await?;

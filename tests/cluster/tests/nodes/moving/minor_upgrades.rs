@@ -17,12 +17,11 @@ fn installed(bed: &Bed, node: usize) -> PathBuf {
 /// Starts the cluster `app`, and waits until each host has kept a copy of `version`. `bin` is relative to the installation.
 async fn start(bed: &mut Bed, bin: &Path, version: &str) -> anyhow::Result<Contents> {
     for node in NODES {
-        let (config, bin) = (bed.node(node).config(), installed(bed, node).join(bin));
-        fs::write(&config, format!("postgres_bin = [{bin:?}]\n{}", fs::read_to_string(&config)?))?;
+        bed.node(node).use_postgres(&installed(bed, node).join(bin))?;
     }
     bed.found_and_join().await?;
     bed.wait_reachable(3).await?;
-    bed.run_command("cluster create app").await?;
+    bed.create("app", "").await?;
     bed.sql("app", awkward::OBJECTS).await?;
     bed.superuser("app", "app").await?.batch_execute(awkward::ROLES).await?;
     let is_kept = |node| bed.node(node).data_dir().join("installations").join(version).exists();
@@ -131,11 +130,10 @@ async fn a_rehearsal_warns_of_a_plugin_that_the_new_version_refuses() -> anyhow:
     run(Path::new("cp"), &["-R", &system.join("..").to_string_lossy(), &into.to_string_lossy()], &[])
         .await?
         .output()?;
-    let config = bed.node(1).config();
-    fs::write(&config, format!("postgres_bin = [{:?}]\n{}", into.join("bin"), fs::read_to_string(&config)?))?;
+    bed.node(1).use_postgres(&into.join("bin"))?;
     bed.found_and_join().await?;
     bed.wait_reachable(1).await?;
-    bed.run_command("cluster create app --members 1 --logical-replication").await?;
+    bed.create("app", "--members 1 --logical-replication").await?;
     let create = "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')";
     bed.superuser("app", "app").await?.batch_execute(create).await?;
     let is_reported = async || match bed.run_command("cluster show app").await {

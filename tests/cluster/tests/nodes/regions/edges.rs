@@ -31,7 +31,8 @@ fn edit_config(bed: &Bed, number: usize, edit: impl FnOnce(String) -> String) ->
 
 /// Takes away everything that only Postgres needs.
 pub(super) fn configure_as_edge(bed: &Bed, number: usize) -> anyhow::Result<()> {
-    edit_config(bed, number, |text| text.replace("run_as = \"postgres\"", "postgres_bin = [\"/nonexistent\"]"))
+    edit_config(bed, number, |text| text.replace("run_as = \"postgres\"\n", ""))?;
+    bed.node(number).use_postgres(Path::new("/nonexistent"))
 }
 
 async fn edge_token(bed: &Bed) -> anyhow::Result<String> {

@@ -13,7 +13,7 @@ async fn a_superuser_cannot_read_signal_or_reach_its_fork_the_node_or_the_networ
         return Ok(());
     }
     let bed = Bed::start(1).await?;
-    bed.run_command("cluster create app --members 1 --runtime container").await?;
+    bed.create("app", "--members 1 --runtime container").await?;
     bed.sql("app", "CREATE TABLE kept AS SELECT 7 AS number").await?;
     bed.run_command("cluster fork app other").await?;
     ensure!(bed.sql("other", "SELECT number FROM kept").await? == "7");

@@ -3,6 +3,7 @@
 use super::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::Setup;
+use pgstead_cluster_tests::ordinary::with_ordinary_options;
 
 impl Bed {
     /// Starts `nodes` nodes and the cluster `app`, with the table `t` and a first backup in the directory repository `near`.
@@ -10,12 +11,16 @@ impl Bed {
         let bed = Self::start_with(Setup { nodes, config: config.to_string(), ..Setup::default() }).await?;
         std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
         bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
-        let site = pgstead_cluster_tests::ordinary::ordinary_options();
-        bed.run_command(&format!("cluster create app --members {nodes} --repository near {site} {options}")).await?;
-        bed.add_ordinary_objects(&bed.client()?.cluster("app").await?.spec).await?;
+        bed.create("app", &format!("--members {nodes} --repository near {options}")).await?;
         bed.sql("app", "create table if not exists t (id int primary key)").await?;
         bed.wait_protected("app").await?;
         Ok(bed)
+    }
+
+    /// Runs `cluster create` with these options, and with those of an ordinary site.
+    pub async fn create(&self, cluster: &str, options: &str) -> anyhow::Result<()> {
+        self.run_command(&format!("cluster create {cluster} {}", with_ordinary_options(options))).await?;
+        self.add_ordinary_objects(&self.client()?.cluster(cluster).await?.spec).await
     }
 
     /// Runs a `pgstead` command line and returns its stdout. `@` stands for the testbed's directory. The error has the command's whole
