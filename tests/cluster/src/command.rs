@@ -155,8 +155,7 @@ pub fn spawn_piped(program: &Path, args: &[&str]) -> anyhow::Result<Child> {
         .with_context(|| format!("{} cannot be run", program.display()))
 }
 
-/// Returns the `bin` directory of the Postgres that testbeds use: the version in `PGSTEAD_TEST_MAJOR`, or else the newest known one of
-/// Debian's packages.
+/// Returns the `bin` directory of the Postgres that testbeds use: the version in `PGSTEAD_TEST_MAJOR`, or else [`packaged_bin`].
 pub fn postgres_bin() -> anyhow::Result<PathBuf> {
     if let Ok(major) = std::env::var("PGSTEAD_TEST_MAJOR") {
         let packaged = PathBuf::from(format!("/usr/lib/postgresql/{major}/bin"));
@@ -171,6 +170,11 @@ pub fn postgres_bin() -> anyhow::Result<PathBuf> {
             .with_context(|| format!("Postgres {major} is missing; run scripts/setup.sh wide-tier"))?
             .canonicalize()?);
     }
+    packaged_bin()
+}
+
+/// Returns the `bin` directory of the newest known Postgres among Debian's packages, which Debian's other packages are made for.
+pub fn packaged_bin() -> anyhow::Result<PathBuf> {
     let entries = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let bins = entries.map(|entry| entry.path().join("bin")).filter(|bin| bin.join("postgres").exists());
     let major = |bin: &PathBuf| bin.parent()?.file_name()?.to_str()?.parse::<u16>().ok();

@@ -18,8 +18,8 @@ mod wal_position;
 mod wan;
 
 pub use command::{
-    Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
-    spawn_as_postgres, spawn_piped,
+    Said, packaged_bin, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing,
+    run_with, spawn_as_postgres, spawn_piped,
 };
 pub use containers::{test_runtime, vm_kernel_and_modules, vm_table};
 pub use foreign_postgres::ForeignPostgres;

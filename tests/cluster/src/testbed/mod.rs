@@ -375,7 +375,15 @@ impl Testbed {
     }
 
     pub async fn add_ordinary_objects(&self, spec: &ClusterSpec) -> anyhow::Result<()> {
-        ordinary::add_objects(spec, async |database| self.superuser(&spec.name, database).await).await
+        let Some(script) = ordinary::objects(spec) else { return Ok(()) };
+        let node = self.leader_node(&spec.name).await?;
+        let (run_dir, port) = self.socket_on(&spec.name, node).await?;
+        // In a lab, only the node's own user may log in as `postgres`.
+        let mut words = self.launcher(node);
+        let to = format!("host={} port={port} user=postgres dbname=postgres client_encoding=UTF8", run_dir.display());
+        words.extend([command::postgres_bin()?.join("psql").display().to_string(), "-XvON_ERROR_STOP=1".into(), to]);
+        let args: Vec<&str> = words[1..].iter().map(String::as_str).collect();
+        command::run_with(Path::new(&words[0]), &args, &[], &script).await?.output().map(drop)
     }
 
     /// Waits until the cluster is healthy, every expected standby is in the sync set, and no member has a step in progress.

@@ -1,7 +1,6 @@
 //! Makes the clusters of a testbed those of an ordinary site: a real locale, a time zone with summer time, and a second database.
 
 use pgstead_types::spec::ClusterSpec;
-use tokio_postgres::Client;
 
 /// `scripts/setup.sh` compiles it if the machine lacks it.
 pub const LOCALE: &str = "en_US.UTF-8";
@@ -41,20 +40,17 @@ pub fn with_ordinary_options(options: &str) -> String {
     all
 }
 
-/// Gives a new cluster of an ordinary site a second role, and a database with an ICU locale that has an index on text.
-/// On a build without ICU, that database has the cluster's locale. `superuser` connects to a database of that cluster.
-pub(super) async fn add_objects(
-    spec: &ClusterSpec,
-    superuser: impl AsyncFn(&'static str) -> anyhow::Result<Client>,
-) -> anyhow::Result<()> {
-    if !is_ordinary() || spec.locale.as_deref() != Some(LOCALE) {
-        return Ok(());
-    }
-    let session = superuser("postgres").await?;
-    session.batch_execute("CREATE ROLE büro").await?;
-    let has_icu = !session.query("SELECT FROM pg_collation WHERE collname = 'de-DE-x-icu'", &[]).await?.is_empty();
-    let locale = if has_icu { WITH_ICU } else { "" };
-    session.batch_execute(&format!("CREATE DATABASE {ICU_DATABASE} OWNER büro {locale}")).await?;
-    let words = "CREATE TABLE words (word text PRIMARY KEY); INSERT INTO words VALUES ('ä'), ('Z')";
-    Ok(superuser(ICU_DATABASE).await?.batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {words}")).await?)
+/// A script for psql that gives a new cluster of an ordinary site a second role, and a database with an ICU locale that has an index on
+/// text. On a build without ICU, that database has the cluster's locale.
+pub(crate) fn objects(spec: &ClusterSpec) -> Option<String> {
+    let script = format!(
+        "CREATE ROLE büro;
+         SELECT 'CREATE DATABASE {ICU_DATABASE} OWNER büro ' ||
+             CASE WHEN EXISTS (SELECT FROM pg_collation WHERE collprovider = 'i') THEN $${WITH_ICU}$$ ELSE '' END \\gexec
+         \\connect {ICU_DATABASE}
+         CREATE EXTENSION pg_stat_statements;
+         CREATE TABLE words (word text PRIMARY KEY);
+         INSERT INTO words VALUES ('ä'), ('Z');"
+    );
+    (is_ordinary() && spec.locale.as_deref() == Some(LOCALE)).then_some(script)
 }

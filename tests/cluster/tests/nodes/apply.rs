@@ -47,7 +47,8 @@ const IN_EFFECT: &str = "SELECT concat_ws(' ', rolcanlogin, rolcreatedb, rolconn
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_file_leaves_the_rights_that_it_would_give_alone() -> anyhow::Result<()> {
     use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-    let bed = Bed::with_cluster(1).await?;
+    let bed = Bed::start(1).await?;
+    bed.run_command("cluster create app --members 1").await?;
     let options = |file: u32| {
         let has = |key: &&str| BuildHasherDefault::<DefaultHasher>::default().hash_one((file, key)) & 1 == 1;
         let groups = Vec::from_iter(["pg_read_all_data", "pg_write_all_data", "pg_monitor"].into_iter().filter(has));
@@ -108,7 +109,8 @@ async fn a_second_file_leaves_the_databases_and_settings_that_it_would_give_alon
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(1).await?;
+    let bed = Bed::start(1).await?;
+    bed.run_command("cluster create app --members 1").await?;
     let apply = async |more: &str, option: &str| {
         bed.pgstead_with(&["apply", "-", option], &format!("[clusters.app]\nmembers = 1\n{more}")).await
     };

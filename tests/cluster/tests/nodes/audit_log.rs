@@ -1,6 +1,6 @@
 //! The log for auditors, with Debian's pgaudit and rsyslog.
 
-use crate::support::{Bed, SOON, session};
+use crate::support::{Bed, SOON, packaged_postgres, session};
 use anyhow::ensure;
 use pgstead_cluster_tests::spawn_piped;
 use serde_json::Value;
@@ -69,7 +69,7 @@ async fn received(bed: &Bed, text: &str) -> anyhow::Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn audit_lines_arrive_whole_in_both_forms_although_syslog_was_down() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(1).await?;
+    let bed = Bed::with_cluster_and(1, &packaged_postgres()?).await?;
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let audit = "--set shared_preload_libraries=pgaudit --set pgaudit.log=read";
     let log = format!("--log format=json --log syslog=127.0.0.1:{port}");

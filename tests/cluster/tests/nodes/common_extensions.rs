@@ -117,7 +117,8 @@ async fn four_extensions_work_after_a_failover_a_restore_a_fork_and_an_upgrade()
         bed.run_command("cluster delete copy --purge --yes").await?;
     }
 
-    let printed = bed.run_command("cluster upgrade app --to 17 --yes --max-pause 10m").await?;
+    // This build of 17 has Debian 13's C library, whose collations have another version.
+    let printed = bed.run_command("cluster upgrade app --to 17 --reindex --yes --max-pause 10m").await?;
     ensure!(bed.sql("app", "SHOW server_version_num").await?.starts_with("17"), "{printed}");
     job.runs_only_on_the_leader(&bed, "app").await?;
     finds_and_audits(&bed, "app", 300).await?;

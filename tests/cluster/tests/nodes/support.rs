@@ -322,6 +322,11 @@ pub async fn session(target: &Target) -> anyhow::Result<Client> {
     until(SOON, connect).await.map_err(|(passed, seen)| anyhow::anyhow!("no session within {passed:?}: {seen}"))
 }
 
+/// The line of `node.toml` that gives a node Debian's own Postgres.
+pub fn packaged_postgres() -> anyhow::Result<String> {
+    Ok(format!("postgres_bin = [{:?}]\n", pgstead_cluster_tests::packaged_bin()?))
+}
+
 /// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
 pub fn newer_postgres() -> anyhow::Result<PathBuf> {
     if let Some(bin) = std::env::var_os("PGSTEAD_NEWER_POSTGRES") {

@@ -1,8 +1,8 @@
 //! Tests a user's own `archive_command`: with pgBackRest through changes of leader, and with commands that fail or hang.
 
-use crate::support::{Bed, SOON};
+use crate::support::{Bed, SOON, packaged_postgres};
 use anyhow::{Context, ensure};
-use pgstead_cluster_tests::{ForeignPostgres, postgres_bin, run_postgres};
+use pgstead_cluster_tests::{ForeignPostgres, Setup, packaged_bin, postgres_bin, run_postgres};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -12,8 +12,8 @@ const ALL_ROWS: &str = "select count(*) || ' ' || md5(string_agg(id || note, ','
 const SLOT: &str = "from pg_replication_slots where slot_name = 'pgstead_archive'";
 
 impl Bed {
-    async fn with_archive_command(nodes: usize, command: &str, options: &str) -> anyhow::Result<Self> {
-        let bed = Self::start(nodes).await?;
+    async fn with_archive_command(nodes: usize, config: &str, command: &str, options: &str) -> anyhow::Result<Self> {
+        let bed = Self::start_with(Setup { nodes, config: config.to_string(), ..Setup::default() }).await?;
         let (line, setting) =
             (format!("cluster create app --members {nodes} {options}"), format!("archive_command={command}"));
         let args = Vec::from_iter(line.split_whitespace().chain(["--set", setting.as_str()]));
@@ -60,7 +60,7 @@ impl Bed {
 async fn pgbackrest_restores_every_row_across_a_failover_with_unarchived_wal() -> anyhow::Result<()> {
     const PROGRAM: &str = "/usr/bin/pgbackrest";
     ensure!(Path::new(PROGRAM).exists(), "{PROGRAM} is missing; run scripts/setup.sh test");
-    let restored = ForeignPostgres::without_data(&postgres_bin()?).await?;
+    let restored = ForeignPostgres::without_data(&packaged_bin()?).await?;
     let store = restored.folder().display().to_string();
     let (config, outage) = (format!("--config={store}/pgbackrest.conf"), format!("{store}/outage"));
     let global =
@@ -71,7 +71,7 @@ async fn pgbackrest_restores_every_row_across_a_failover_with_unarchived_wal() -
     // The nodes share one machine, so each has another path. It is the second line of `postmaster.pid`.
     let push = format!("{PROGRAM} {config} --stanza=app --pg1-path=$(sed -n 2p postmaster.pid) archive-push %p");
     let command = format!("test ! -e {outage} && KEY={SECRET} {push}");
-    let mut bed = Bed::with_archive_command(3, &command, "--set wal_keep_size=0").await?;
+    let mut bed = Bed::with_archive_command(3, &packaged_postgres()?, &command, "--set wal_keep_size=0").await?;
 
     let first = bed.leader_node("app").await?;
     let links = bed.node(first).data_dir().join("clusters/app").display().to_string();
@@ -164,7 +164,7 @@ async fn a_command_that_refuses_repeats_or_hangs_stops_nothing_and_holds_bounded
     let command = format!(
         "while test -e {hang}; do sleep 1; done; test ! -e {store}/%f && cp %p {store}/new.$$ && mv {store}/new.$$ {store}/%f"
     );
-    let bed = Bed::with_archive_command(2, &command, "--set max_slot_wal_keep_size=96MB").await?;
+    let bed = Bed::with_archive_command(2, "", &command, "--set max_slot_wal_keep_size=96MB").await?;
     let (first, before) = (bed.leader_node("app").await?, bed.fill_segment(1).await?);
     let second = bed.others(first)[0];
     bed.wait_until_true(second, &format!("select count(*) = 1 {SLOT}")).await?;
@@ -214,7 +214,7 @@ async fn a_command_that_refuses_repeats_or_hangs_stops_nothing_and_holds_bounded
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_postgres_has_not_queued_does_not_wait_for_the_archivers_minute() -> anyhow::Result<()> {
     let place = ForeignPostgres::without_data(&postgres_bin()?).await?;
-    let bed = Bed::with_archive_command(1, &format!("cp %p {}/%f", place.folder().display()), "").await?;
+    let bed = Bed::with_archive_command(1, "", &format!("cp %p {}/%f", place.folder().display()), "").await?;
     let segment = bed.fill_segment(1).await?;
     bed.wait_archived(&segment).await?;
     let history = format!("{}.history", &segment[..8]);

@@ -1,6 +1,6 @@
 //! Tests the checks on restored data: indexes whose collation has changed, and a user's query in a restore drill.
 
-use crate::support::Bed;
+use crate::support::{Bed, packaged_postgres};
 use anyhow::ensure;
 
 /// SQL that creates indexes for which the catalog lists no collation. After a change of collation, a restore must still rebuild the index
@@ -18,7 +18,8 @@ const NEEDS_PATH: &str = "drop extension plpgsql; create schema shop; alter data
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn indexes_of_another_sort_order_are_rebuilt_before_clients_connect() -> anyhow::Result<()> {
-    let bed = Bed::with_backups(1, "", "").await?;
+    // From version 17 on, Postgres builds no index whose function needs a search path.
+    let bed = Bed::with_backups(1, &packaged_postgres()?, "").await?;
     let setup = "drop table if exists words; create collation if not exists old (provider = icu, locale = 'sv'); create table words (word text collate old); \
         insert into words values (chr(228)), ('z'); create index \"by;\n\nword\" on words (word)";
     bed.sql("app", setup).await?;
