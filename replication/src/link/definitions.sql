@@ -2,6 +2,9 @@
 -- A definition is NULL if the session may not read it. A line that ends in "-- N.." needs Postgres N or later.
 WITH %ROLE_NAMES%,
 schemas AS (SELECT oid, nspname, nspowner, nspacl FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$|pgstead_link_)'),
+-- pgstead creates this extension and its schema on each side when it first reads the statements there.
+extensions AS (SELECT * FROM pg_extension
+  WHERE (current_database(), extnamespace::regnamespace::text, extname) <> ('postgres', 'pgstead', 'pg_stat_statements')),
 members AS (SELECT classid, objid, extname FROM pg_depend JOIN pg_extension e ON e.oid = refobjid WHERE deptype = 'e'),
 -- Postgres or an extension creates these together with another object.
 implied AS (SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0 AND objid >= 16384),
@@ -17,7 +20,7 @@ plain AS (SELECT * FROM (%PLAIN_ROWS%) found (classid, objid, fields)
   WHERE (classid, objid) NOT IN (SELECT classid, objid FROM implied))
 
 SELECT format('schema %s', nspname), concat(%ROLE(nspowner)%, %ACCESS(coalesce(nspacl, acldefault('n', nspowner)))%,
-    obj_description(oid, 'pg_namespace')), NULL::xid FROM schemas
+    obj_description(oid, 'pg_namespace')), NULL::xid FROM schemas WHERE (current_database(), nspname) <> ('postgres', 'pgstead')
 
 UNION ALL SELECT format('relation %s', oid::regclass), concat_ws(' ', relkind, relpersistence, relrowsecurity, relreplident, reloftype::regtype,
     %ROLE(relowner)%, %ACCESS(coalesce(relacl, acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner)))%,
@@ -122,10 +125,10 @@ UNION ALL SELECT 'the set of privileges on built-in objects and on members of ex
 UNION ALL SELECT format('privilege on parameter %s: %s for %s', parname, privilege_type, name), is_grantable::text, NULL -- 15..
   FROM pg_parameter_acl, aclexplode(paracl) JOIN names ON id = grantee WHERE grantee <> 10 AND name !~ '^pgstead_' -- 15..
 
-UNION ALL SELECT format('extension %s', extname), concat(extnamespace::regnamespace), NULL FROM pg_extension
+UNION ALL SELECT format('extension %s', extname), concat(extnamespace::regnamespace), NULL FROM extensions
 UNION ALL SELECT format('extension %s: its version', extname), concat(extversion, ARRAY(
     SELECT (pg_identify_object(classid, objid, 0)).identity COLLATE "C" FROM members m WHERE m.extname = e.extname
-      AND classid::regclass NOT IN ('pg_class', 'pg_type') ORDER BY 1)), NULL FROM pg_extension e WHERE %FOLLOWS_EXTENSIONS%
+      AND classid::regclass NOT IN ('pg_class', 'pg_type') ORDER BY 1)), NULL FROM extensions e WHERE %FOLLOWS_EXTENSIONS%
 UNION ALL SELECT format('extension %s: relation %s', extname, oid::regclass), concat(relrowsecurity,
     ARRAY(SELECT ROW(attname, format_type(atttypid, atttypmod), attnotnull) FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0
       AND NOT attisdropped ORDER BY attnum),

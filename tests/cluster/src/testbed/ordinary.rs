@@ -46,7 +46,7 @@ pub(crate) fn objects(spec: &ClusterSpec) -> Option<String> {
     let script = format!(
         "CREATE ROLE büro;
          SELECT 'CREATE DATABASE {ICU_DATABASE} OWNER büro ' ||
-             CASE WHEN EXISTS (SELECT FROM pg_collation WHERE collprovider = 'i') THEN $${WITH_ICU}$$ ELSE '' END \\gexec
+             CASE WHEN EXISTS (SELECT FROM pg_collation WHERE collname = 'de-DE-x-icu') THEN $${WITH_ICU}$$ ELSE '' END \\gexec
          \\connect {ICU_DATABASE}
          CREATE EXTENSION pg_stat_statements;
          CREATE TABLE words (word text PRIMARY KEY);

@@ -1,10 +1,10 @@
 //! Tests that a cluster reports "healthy" and "RPO 0" only while that is true: under `ALTER SYSTEM`, failing logins, paused replay
 //! and near a wraparound.
 
-use crate::support::{Bed, LATER, SOON, session};
+use crate::support::{Bed, LATER, SOON, packaged_postgres, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{Health, RpoState};
-use pgstead_cluster_tests::{run_postgres, wait_until_gone};
+use pgstead_cluster_tests::{Setup, packaged_bin, run_postgres, wait_until_gone};
 use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -142,6 +142,7 @@ async fn paused_replay_and_a_dead_former_leader_show_in_findings_and_metrics() -
 async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_healthy() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(1).await?;
     let update = async |args: &[&str]| bed.pgstead(&[&["cluster", "update", "app"], args].concat()).await;
+    let before = bed.client()?.cluster("app").await?.spec.settings;
     for (setting, said) in [
         ("session_preload_libraries=auto_explian", "auto_explian"),
         ("client_encoding=MULE_INTERNAL", "no conversion"),
@@ -155,7 +156,7 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
         let refused = update(&["--set", setting]).await?;
         ensure!(refused.code != Some(0) && refused.stderr.contains(said), "{setting}: {refused:?}");
     }
-    ensure!(bed.client()?.cluster("app").await?.spec.settings.is_empty(), "something was recorded");
+    ensure!(bed.client()?.cluster("app").await?.spec.settings == before, "something was recorded");
 
     let library = ["--set", "session_preload_libraries=auto_explain", "--set", "auto_explain.log_analyze=on"];
     let done = update(&library).await?.output()?;
@@ -191,7 +192,8 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_near_wraparound_is_not_healthy_and_each_limit_is_named_with_its_remedy() -> anyhow::Result<()> {
-    let mut bed = Bed::start(1).await?;
+    // The pinned builds cannot choose the size of huge pages.
+    let mut bed = Bed::start_with(Setup { nodes: 1, config: packaged_postgres()?, ..Setup::default() }).await?;
     let mut spec = ClusterSpec { members: 1, logical_replication: true, ..ClusterSpec::named("app") };
     // No host of a test has free pages of 1 GB.
     let settings = [
@@ -216,8 +218,13 @@ async fn a_near_wraparound_is_not_healthy_and_each_limit_is_named_with_its_remed
     bed.kill_daemon(1)?;
     ensure!(postmaster.signal(Signal::INT) && wait_until_gone(&[postmaster], SOON).is_empty());
     // This number begins a file of `pg_xact`, which Postgres then makes. No standby starts after `pg_resetwal` until a primary has run.
-    run_postgres("pg_resetwal", &["-x", &(1621_u32 << 20).to_string(), "-D", &data]).await?;
-    run_postgres("postgres", &["--single", "-D", &data, "-c", &format!("config_file={config}"), "postgres"]).await?;
+    let bin = packaged_bin()?.display().to_string();
+    run_postgres(&format!("{bin}/pg_resetwal"), &["-x", &(1621_u32 << 20).to_string(), "-D", &data]).await?;
+    run_postgres(
+        &format!("{bin}/postgres"),
+        &["--single", "-D", &data, "-c", &format!("config_file={config}"), "postgres"],
+    )
+    .await?;
     bed.start_daemon(1)?;
 
     let said = bed.finding("app", "xid_age_high").await?;

@@ -186,7 +186,9 @@ async fn in_place(tables: u32) -> anyhow::Result<()> {
         let line = format!(
             "cluster adopt app --database app --allow-superuser admin --from-file {file} --config {config} --data-dir {data}"
         );
-        let args = Vec::from_iter(line.split(' ').chain(["--timeout", "30m", "--stop-source", &stop]));
+        // The two servers share a machine, and their `wal_level` turns on logical replication.
+        let accepted = ["--accept", "port,setting:hot_standby_feedback"];
+        let args = Vec::from_iter(line.split(' ').chain(accepted).chain(["--timeout", "30m", "--stop-source", &stop]));
         site.bed.pgstead(&args).await?.output()
     };
     let standby_follows = async {

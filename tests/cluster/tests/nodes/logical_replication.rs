@@ -4,10 +4,12 @@
 use crate::support::{Bed, LATER, SOON, newer_postgres, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::ConnectionView;
+use pgstead_cluster_tests::fixtures::Pinned;
 use pgstead_cluster_tests::{Setup, Target, run};
 use pgstead_types::Incarnation;
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -175,8 +177,7 @@ impl Following {
     }
 }
 
-async fn on_newer_postgres(spec: ClusterSpec) -> anyhow::Result<Bed> {
-    let bin = newer_postgres()?;
+async fn on_postgres(bin: &Path, spec: ClusterSpec) -> anyhow::Result<Bed> {
     let config = format!("postgres_bin = [{bin:?}]\n");
     let bed = Bed::start_with(Setup { nodes: 3, config, ..Setup::default() }).await?;
     bed.create_cluster(&spec).await?;
@@ -186,7 +187,7 @@ async fn on_newer_postgres(spec: ClusterSpec) -> anyhow::Result<Bed> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_misses_no_acknowledged_commit_when_leaders_are_killed() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
-    let mut bed = on_newer_postgres(spec).await?;
+    let mut bed = on_postgres(&newer_postgres()?, spec).await?;
     let following = Following::start(&bed).await?;
     for _ in 0..2 {
         following.copied_everywhere(&bed).await?;
@@ -210,8 +211,7 @@ async fn a_consumer_misses_no_acknowledged_commit_when_leaders_are_killed() -> a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
-    let mut bed = Bed::start(3).await?;
-    bed.create_cluster(&spec).await?;
+    let mut bed = on_postgres(&Pinned::V15.bin()?, spec).await?;
     let following = Following::start_by_slot(&bed, "").await?;
     let lacking = bed.finding("app", "slot_not_copied").await?;
     ensure!(lacking.contains("cluster restart app"), "{lacking}");
@@ -239,8 +239,7 @@ async fn before_17_a_consumer_continues_on_slots_that_were_copied_at_a_restart()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow::Result<()> {
     let spec = ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") };
-    let bed = Bed::start(3).await?;
-    bed.create_cluster(&spec).await?;
+    let bed = on_postgres(&Pinned::V15.bin()?, spec).await?;
     let consumer = consumers_target(&bed).await?;
     for round in 1..=2 {
         let name = format!("made_{round}");
@@ -263,7 +262,7 @@ async fn before_17_a_slot_created_just_before_a_restart_survives_it() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logical_replication_is_enabled_later_and_a_consumer_using_a_members_name_is_reported() -> anyhow::Result<()> {
-    let mut bed = on_newer_postgres(ClusterSpec::named("app")).await?;
+    let mut bed = on_postgres(&newer_postgres()?, ClusterSpec::named("app")).await?;
     let postmasters = async |bed: &Bed| -> anyhow::Result<Vec<i32>> {
         let mut pids = Vec::new();
         for node in bed.nodes() {

@@ -2,9 +2,9 @@
 //! installed.
 
 use crate::scaling::members_are;
-use crate::support::{Bed, LATER, session};
+use crate::support::{Bed, LATER, packaged_postgres, session};
 use anyhow::{Context, ensure};
-use pgstead_cluster_tests::{Setup, postgres_bin, run};
+use pgstead_cluster_tests::{Setup, packaged_bin, run};
 use pgstead_types::spec::ClusterSpec;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ pub struct Package {
     pub library: PathBuf,
 }
 
-/// Copies the Postgres installation into a directory. The copy works because Postgres finds its files relative to its programs.
+/// Copies Debian's Postgres into a directory. Unlike a pinned build, it finds its files relative to its programs.
 pub async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
-    let bin = postgres_bin()?;
+    let bin = packaged_bin()?;
     let asked = run(&bin.join("pg_config"), &["--sharedir", "--pkglibdir"], &[]).await?.output()?;
     let mut places = asked.lines().map(PathBuf::from);
     let (share, library) = (places.next().context("its shared files")?, places.next().context("its libraries")?);
@@ -38,7 +38,7 @@ pub async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_it_is_installed() -> anyhow::Result<()>
 {
-    let setup = Setup { nodes: 4, ..Setup::default() };
+    let setup = Setup { nodes: 4, config: packaged_postgres()?, ..Setup::default() };
     let mut bed = Bed::prepared(setup.with_short_waits()).await?;
     let (bin, package) = install_into(&bed.node(4).folder.join("installed")).await?;
     let hidden = |path: &Path| path.with_extension("hidden");

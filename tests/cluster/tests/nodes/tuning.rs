@@ -1,7 +1,7 @@
 //! Tests the Postgres settings that pgstead chooses for a cluster.
 
 use crate::missing_extension::install_into;
-use crate::support::{Bed, SOON};
+use crate::support::{Bed, SOON, packaged_postgres};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::Setup;
 use std::fs;
@@ -90,7 +90,7 @@ async fn a_host_without_pg_stat_statements_runs_a_tuned_cluster() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_without_pg_stat_statements_joins_a_tuned_cluster_and_leads_it() -> anyhow::Result<()> {
-    let mut bed = Bed::prepared(Setup { nodes: 2, ..Setup::default() }).await?;
+    let mut bed = Bed::prepared(Setup { nodes: 2, config: packaged_postgres()?, ..Setup::default() }).await?;
     install_without_statements(&bed, 2).await?;
     bed.found().await?;
     bed.wait_reachable(1).await?;

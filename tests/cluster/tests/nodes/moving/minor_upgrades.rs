@@ -3,7 +3,7 @@
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
-use pgstead_cluster_tests::{Setup, postgres_bin, run};
+use pgstead_cluster_tests::{Setup, packaged_bin, run};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -73,7 +73,7 @@ fn renumbered(mut program: Vec<u8>, old: &str, new: &str) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_does_not_start_is_taken_back_and_a_good_one_can_be_undone() -> anyhow::Result<()> {
     let mut bed = Bed::prepared(Setup { nodes: 3, ..Setup::default() }).await?;
-    let system = postgres_bin()?;
+    let system = packaged_bin()?;
     let ask = async |options: &[&str]| run(&system.join("pg_config"), options, &[]).await?.output();
     let (directories, said) = (ask(&["--bindir", "--sharedir", "--pkglibdir"]).await?, ask(&["--version"]).await?);
     let (old, bin) = (said.split_whitespace().nth(1).context("no version")?, system.strip_prefix("/")?);

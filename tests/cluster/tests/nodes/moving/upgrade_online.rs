@@ -57,6 +57,20 @@ async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow:
     Ok(session(&target).await?.batch_execute("DELETE FROM depot.notes").await?)
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_look_at_the_statements_does_not_stop_an_online_upgrade() -> anyhow::Result<()> {
+    let bed = logical_bed(1).await?;
+    let postgres = bed.superuser("app", "postgres").await?;
+    postgres.batch_execute("DROP SCHEMA IF EXISTS pgstead CASCADE").await?;
+    upgraded(&bed, &format!("{TO_17} --online --no-wait")).await?;
+    reaches(&bed, UpgradeStage::Sealed).await?;
+    bed.client()?.statements("app", None).await?;
+    postgres.batch_execute("SELECT FROM pgstead.pg_stat_statements").await?;
+    let view = reaches(&bed, UpgradeStage::Ended).await?;
+    ensure!(view.failure.is_none(), "{view:?}");
+    runs_major(&bed, "app", 17).await
+}
+
 mod long {
     use super::*;
 

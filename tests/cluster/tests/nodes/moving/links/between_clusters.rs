@@ -18,7 +18,7 @@ async fn clusters(bed: &Bed) -> anyhow::Result<[Client; 2]> {
 
 #[tokio::test]
 async fn a_link_carries_its_tables_without_a_superusers_rights_and_leaves_nothing_behind() -> anyhow::Result<()> {
-    let bed = bed(1, &[]).await?;
+    let bed = bed(1, &[Pinned::V15]).await?;
     let [app, eu] = clusters(&bed).await?;
     app.batch_execute("CREATE TABLE keyless AS SELECT 1 AS n").await?;
     // The planner calls this function for every query on the table.
