@@ -51,11 +51,11 @@ def simulation(name: str, options: str) -> Part:
     return Part(name, 1800, command=f'make sim {options} START="$SEED"', is_in_ci=False, quoted=r"sim: \d+ seeds, ")
 
 
-def deployments_on(major: int, site: str = "ordinary", without: str = "") -> Part:
+def deployments_on(major: int, without: str = "") -> Part:
     """The quick tier's testbeds on one version of Postgres. Drills and the data of releases take the machine's."""
     left_out = "".join(f" - test({name})" for name in ["data_of_releases::", "drills::", without] if name)
     tests = f"scripts/test.sh quick 'binary_id(pgstead-cluster-tests::nodes){left_out}'"
-    command = f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} PGSTEAD_TEST_SITE={site} {tests}"
+    command = f"scripts/setup.sh pinned pinned-16 && PGSTEAD_TEST_MAJOR={major} {tests}"
     return Part(f"postgres-{major}", 240, command=command, about="majors")
 
 
@@ -71,7 +71,7 @@ ROTATING = [
     # `make test` takes the newest Postgres.
     deployments_on(15),
     # The pinned build of 16 has no ICU.
-    deployments_on(16, site="plain", without="import::collations::"),
+    deployments_on(16, without="import::collations::"),
     deployments_on(17),
     Part(
         "table-recovery-17",

@@ -13,6 +13,7 @@ use pgstead_types::text::counted;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CAUSES_MAX: usize = 3;
+const CHANGES_NAMED_MAX: usize = 3;
 const WAITS_MAX: usize = 8;
 const STATEMENTS_MAX: usize = 10;
 /// A statement with a smaller share of the time explains nothing.
@@ -182,15 +183,19 @@ impl Episode {
         let is_related = |change: &&Change| {
             near.contains(&change.at.0) && change.database.as_ref().is_none_or(|changed| Some(changed) == database)
         };
-        let mut related = changes.iter().filter(is_related).rev();
-        let (last, others) = (related.next()?, related.count());
+        let related = Vec::from_iter(changes.iter().filter(is_related).rev());
+        let last = related.first()?;
+        // The statements of one step have the same time, so any of them can be the last.
+        let named = related.iter().take_while(|change| change.at == last.at).take(CHANGES_NAMED_MAX);
+        let mut named = Vec::from_iter(named.map(|change| change.in_words().to_string()));
+        let others = related.len() - named.len();
+        named.extend((others > 0).then(|| counted(others, "other change", "other changes")));
         let lead = match began.0 - last.at.0 {
             _ if step_ms > RELATED_MS => "around the time of".to_string(),
             ms if ms > step_ms => format!("{} after", time(ms as f32)),
             _ => "right after".to_string(),
         };
-        let others = (others > 0).then(|| format!(" and {}", counted(others, "earlier change", "earlier changes")));
-        Some(format!("It began {lead} {}{}", last.in_words(), others.unwrap_or_default()))
+        Some(format!("It began {lead} {}", named.join(" and ")))
     }
 
     fn view(&self, changes: &[Change], subject: Subject<'_>, grid: Grid) -> CauseView {
@@ -378,6 +383,20 @@ mod tests {
             sentence(60)
         );
         assert!(sentence(0).ends_with("instead of 4."), "{}", sentence(0));
+    }
+
+    #[test]
+    fn a_cause_names_each_change_of_the_last_step_before_it() {
+        let period = period(|number, step| {
+            for (_, text) in [(58, "A"), (60, "B"), (60, "C")].into_iter().filter(|it| it.0 == number) {
+                step.changes.push(SchemaChange { at: step.at, database: "app".into(), text: text.into() });
+            }
+            if number >= 60 {
+                slow_down(step, 50.0, 500.0);
+            }
+        });
+        let sentence = period.causes(&Vec::from_iter(schema_changes(&period.steps)), None, APP, NOW).remove(0).sentence;
+        assert!(sentence.ends_with("It began right after `C` and `B` and 1 other change."), "{sentence}");
     }
 
     #[test]

@@ -95,7 +95,7 @@ async fn everyday_work_needs_only_commands() -> anyhow::Result<()> {
     ensure!(
         refusal(&bed, "cluster create app --members 1 --postgres 99", "").await?.to_lowercase().contains("postgres")
     );
-    let create = "cluster create app --file - --postgres 15 --encoding LATIN1 --database my-db --owner user";
+    let create = "cluster create app --file - --encoding LATIN1 --database my-db --owner user";
     bed.pgstead_with(&create.split(' ').collect::<Vec<_>>(), SPEC).await?.output()?;
     session(&bed.read_write("app").await?).await?;
     ensure!(as_superuser(&bed, "SELECT current_user || '@' || current_database()").await? == "postgres@my-db");

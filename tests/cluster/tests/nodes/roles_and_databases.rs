@@ -92,7 +92,8 @@ async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_keeps_newer_rules_and_locks_dropped_roles_out() -> anyhow::Result<()> {
-    let bed = Bed::with_cluster(1).await?;
+    let bed = Bed::start(1).await?;
+    bed.run_command("cluster create app --members 1").await?;
     bed.run_command("role create app leaver").await?;
     let leaver = login(&bed, "leaver", "app").await?;
     let id = snapshot(&bed, "app").await?;

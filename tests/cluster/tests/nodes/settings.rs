@@ -35,6 +35,7 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
     let update = async |args: &[&str]| bed.pgstead(&[&["cluster", "update", "app"], args].concat()).await;
+    let own = bed.client()?.cluster("app").await?.spec.settings;
 
     let asked = ["--set", "work_mem=64MB", "--set", "max_connections=150"];
     let dry = update(&[&asked[..], &["--dry-run"]].concat()).await?.output()?;
@@ -45,7 +46,7 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
         refused.code != Some(0) && refused.stderr.contains("invalid value for parameter \"work_mem\": \"64QB\""),
         "{refused:?}"
     );
-    ensure!(bed.client()?.cluster("app").await?.spec.settings.is_empty(), "something was recorded");
+    ensure!(bed.client()?.cluster("app").await?.spec.settings == own, "something was recorded");
 
     let before = postmasters(&bed).await?;
     update(&asked).await?.output()?;
@@ -114,14 +115,14 @@ async fn max_connections_is_lowered_on_the_leader_first_and_no_commit_is_lost() 
 async fn a_setting_that_keeps_postgres_from_starting_never_reaches_a_second_member() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(3).await?;
     let writers = bed.writers().await?;
-    let before = postmasters(&bed).await?;
+    let (before, own) = (postmasters(&bed).await?, bed.client()?.cluster("app").await?.spec.settings);
     // Only a real start of Postgres reveals that the host has no huge pages.
     let args =
         ["cluster", "update", "app", "--set", "huge_pages=on", "--set", "shared_buffers=256MB", "--restart", "now"];
     let failed = bed.pgstead(&args).await?;
     ensure!(failed.code != Some(0) && failed.stderr.contains("could not map anonymous shared memory"), "{failed:?}");
     let view = bed.nothing_is_lost(writers).await?;
-    ensure!(view.spec.settings.is_empty(), "{:?}", view.spec.settings);
+    ensure!(view.spec.settings == own, "{:?}", view.spec.settings);
     let after = postmasters(&bed).await?;
     let restarted = before.iter().zip(&after).filter(|(before, after)| before != after).count();
     ensure!(restarted == 1, "{restarted} members were restarted: {before:?} {after:?}");
@@ -144,7 +145,7 @@ async fn no_cluster_is_created_with_settings_that_postgres_refuses() -> anyhow::
         ("max_connection=100", "unrecognized configuration parameter \"max_connection\""),
         ("timezone=Europe/Berln", "invalid value for parameter \"TimeZone\": \"Europe/Berln\""),
         ("shared_preload_libraries=pg_nowhere", "without the required software); install library pg_nowhere on "),
-        ("ssl_ciphers=HIHG", "could not set the cipher list"),
+        ("ssl_ciphers=HIHG", "cipher list (no valid ciphers available)"),
         ("recovery_min_apply_delay=1h", "cannot be set"),
         ("superuser_reserved_connections=200", "must be less than max_connections"),
     ] {

@@ -1,7 +1,7 @@
-//! Tests changes of a running cluster's runtime and image, while clients write.
+//! Tests changes of a running cluster's runtime and image, while clients write. The images have Debian's Postgres.
 
 use super::can_run;
-use crate::support::{Bed, LATER};
+use crate::support::{Bed, LATER, packaged_postgres};
 use anyhow::ensure;
 
 /// A shell command that prints which runtime and image it runs in. No test image has `apt`.
@@ -13,7 +13,7 @@ async fn a_cluster_moves_into_an_image_and_comes_back_from_one_that_does_not_sta
     if !can_run()? {
         return Ok(());
     }
-    let bed = Bed::with_cluster(3).await?;
+    let bed = Bed::with_cluster_and(3, &packaged_postgres()?).await?;
     let writers = bed.writers().await?;
     bed.add_image("cron").await?;
     bed.add_image("broken").await?;
@@ -38,7 +38,7 @@ async fn a_change_names_the_connections_and_indexes_at_risk_and_can_be_taken_bac
     if !can_run()? {
         return Ok(());
     }
-    let mut bed = Bed::with_cluster(3).await?;
+    let mut bed = Bed::with_cluster_and(3, &packaged_postgres()?).await?;
     let writers = bed.writers().await?;
     let objects = "CREATE EXTENSION postgres_fdw; CREATE TABLE words (word text PRIMARY KEY); \
         CREATE SERVER far FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '9')";
@@ -106,7 +106,7 @@ async fn a_standby_cluster_changes_its_image_and_goes_on_following() -> anyhow::
     if !can_run()? {
         return Ok(());
     }
-    let bed = Bed::with_backups(2, "", "").await?;
+    let bed = Bed::with_backups(2, &packaged_postgres()?, "").await?;
     bed.add_image("cron").await?;
     bed.add_image("broken").await?;
     bed.run_command("cluster create dr --follow-repository near/app --members 2").await?;
