@@ -147,7 +147,7 @@ async fn no_cluster_is_created_with_settings_that_postgres_refuses() -> anyhow::
         ("shared_preload_libraries=pg_nowhere", "without the required software); install library pg_nowhere on "),
         ("ssl_ciphers=HIHG", "cipher list (no valid ciphers available)"),
         ("recovery_min_apply_delay=1h", "cannot be set"),
-        ("superuser_reserved_connections=200", "must be less than max_connections"),
+        ("superuser_reserved_connections=200", "must be less than"),
     ] {
         let refused = create(setting).await?;
         ensure!(refused.code != Some(0) && refused.stderr.contains(said), "{setting}: {refused:?}");

@@ -5,6 +5,7 @@ use super::upgrade_bed::{
 };
 use crate::support::{Bed, LATER, session};
 use anyhow::ensure;
+use pgstead_cluster_tests::Setup;
 use pgstead_cluster_tests::fixtures::{Pinned, awkward};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::upgrades::UpgradeStage;
@@ -59,13 +60,18 @@ async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_first_look_at_the_statements_does_not_stop_an_online_upgrade() -> anyhow::Result<()> {
-    let bed = logical_bed(1).await?;
+    // The history would create the extension at a moment of its own.
+    let env = vec![("PGSTEAD_TEST_SAMPLE_MS".to_string(), u32::MAX.to_string())];
+    let config = Pinned::node_config(&[Pinned::V15, Pinned::V17])?;
+    let bed = Bed::start_with(Setup { nodes: 1, env, config, ..Setup::default() }).await?;
+    bed.create_cluster(&ClusterSpec { logical_replication: true, ..on_15(1) }).await?;
     let postgres = bed.superuser("app", "postgres").await?;
-    postgres.batch_execute("DROP SCHEMA IF EXISTS pgstead CASCADE").await?;
     upgraded(&bed, &format!("{TO_17} --online --no-wait")).await?;
     reaches(&bed, UpgradeStage::Sealed).await?;
+    let read = "SELECT FROM pgstead.pg_stat_statements";
+    ensure!(postgres.batch_execute(read).await.is_err(), "the extension is there too early");
     bed.client()?.statements("app", None).await?;
-    postgres.batch_execute("SELECT FROM pgstead.pg_stat_statements").await?;
+    postgres.batch_execute(read).await?;
     let view = reaches(&bed, UpgradeStage::Ended).await?;
     ensure!(view.failure.is_none(), "{view:?}");
     runs_major(&bed, "app", 17).await
