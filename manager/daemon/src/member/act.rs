@@ -86,17 +86,21 @@ impl MemberTask {
                     self.watch.note_failed_start(incarnation, &error);
                 }
                 self.backoff.failed(step, error, Tick::now());
-                // The file system may have become read-only after an I/O error. With Postgres down, opening the volume again remounts it.
                 if down {
-                    // A container would keep the old mount. If its guard stays, the remount fails and says so.
-                    if self.instance.config().container.is_some() {
-                        let _ = self.instance.leave_surroundings().await;
-                    }
-                    self.volume = None;
+                    self.reopen_volume().await;
                 }
             }
         }
         self.observer.forget_probe();
+    }
+
+    /// Makes the next turn open the volume again, which remounts a file system that has stopped after an error. Postgres must be down.
+    pub(super) async fn reopen_volume(&mut self) {
+        // A container would keep the old mount. If its guard stays, the remount fails and says so.
+        if self.instance.config().container.is_some() {
+            let _ = self.instance.leave_surroundings().await;
+        }
+        self.volume = None;
     }
 }
 

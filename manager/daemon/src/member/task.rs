@@ -227,6 +227,10 @@ impl MemberTask {
                 seen.volume_present = true;
             }
             self.discard_previous(cluster, &seen, wake).await;
+            // A microVM mounts its data itself.
+            if self.volume.is_some() && !cluster.spec.is_in_vm() && self.watch.reopens_unreadable(&seen) {
+                self.reopen_volume().await;
+            }
         }
         let is_calm_primary = is_idle && seen.as_primary().is_some() && replication_slots::may_maintain(cluster, &seen);
         let wait = self.wait_time(cluster, &seen);

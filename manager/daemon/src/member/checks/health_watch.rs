@@ -6,7 +6,7 @@ use crate::member_state::durable_notes::Notes;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
+use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen, Upstream};
 use pgstead_types::{Bytes, Incarnation, Tick, Trouble};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,6 +106,8 @@ struct Storage {
     why: String,
     /// Whether the last test write found the file system stopped, and Postgres has not been stopped for it since.
     needs_remount: bool,
+    /// When the volume was last opened again because its data could not be read.
+    reopened: Option<Tick>,
 }
 
 impl HealthWatch {
@@ -144,6 +146,18 @@ impl HealthWatch {
     pub fn takes_down_for_remount(&mut self, seen: &MemberReport) -> bool {
         let is_cut_off = seen.as_standby().is_some_and(|it| !it.receiver.is_some_and(|receiver| receiver.streaming));
         is_cut_off && self.storage.take_remount()
+    }
+
+    /// Whether to open the volume again, because its data is not recognised. In Linux 6.12, ext4 also refuses reads after an error.
+    /// The agent then begins no step whose failure would lead to the remount.
+    pub fn reopens_unreadable(&mut self, seen: &MemberReport) -> bool {
+        let is_unreadable =
+            matches!((&seen.postgres, &seen.data), (PostgresSeen::Down { .. }, DataSeen::Foreign { .. }));
+        let is_due = is_unreadable && self.storage.reopened.is_none_or(|at| Tick::now().since(at) >= STORAGE_EVERY);
+        if is_due {
+            self.storage.reopened = Some(Tick::now());
+        }
+        is_due
     }
 
     /// Returns the troubles, which the agent reads. Queries and writes run in the background. `source` gives the address and credentials for connecting to an upstream.
