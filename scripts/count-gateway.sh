@@ -11,18 +11,18 @@ HOST=127.0.78.1
 HAPROXY_PORT=25432
 hash valgrind strace || fail "a program is missing; run: apt-get install valgrind strace"
 
+scripts=$(realpath "$(dirname "$0")")
 work=$(mktemp -d)
 chmod 755 "$work"
 cp "${1:?expected the path of a pgstead binary}" "$work/pgstead"
 cd "$work"
-export PATH=$work:$PATH PGSTEAD_CONFIG=$work/node.toml PGSTEAD_PROFILE=$work/node/secrets/admin.json
+export TMPDIR=$work PATH=$work:$PATH PGSTEAD_CONFIG=$work/node.toml PGSTEAD_PROFILE=$work/node/secrets/admin.json
 
-# The daemon, the gateway and the guard run the copy of the binary. Postgres ends with its guard.
 clean_up() {
     set +e
     {
         jobs -p | xargs -r kill -KILL
-        pkill -KILL --full "^$work/pgstead "
+        env -u TMPDIR "$scripts/end-leftovers.sh" "$work"
         wait
     } 2>/dev/null
     if [ -n "${PGSTEAD_KEEP-}" ]; then echo "the profiles are in $work"; else rm -rf "$work"; fi
