@@ -190,7 +190,9 @@ async fn a_command_that_refuses_repeats_or_hangs_stops_nothing_and_holds_bounded
         bed.fill_segment(thousand).await?;
     }
     bed.finding("app", "own_archive_gap").await?;
-    bed.wait_until_true(first, "select count(*) <= 6 from pg_ls_archive_statusdir() where name like '%.ready'").await?;
+    // A history file may wait too, and does not count against the limit.
+    let is_bounded = "select count(*) <= 6 from pg_ls_archive_statusdir() where name ~ '^[0-9A-F]{24}[.]ready'";
+    bed.wait_until_true(first, is_bounded).await?;
     fs::remove_file(&hang)?;
     bed.wait_archived(&bed.fill_segment(20).await?).await?;
 
