@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The old version may not know the spec's other settings, and its replay does not depend on them.
 const REPLAY_SETTINGS: [&str; 3] = ["shared_preload_libraries", "shared_buffers", "max_replication_slots"];
 
-/// Finds the programs of a major version for a backup of the given cluster.
+/// Finds the programs of a major version for the given cluster, or for its backup.
 pub type FindVersion<'a> = &'a (dyn Fn(ClusterId, u16) -> anyhow::Result<NewVersion> + Sync);
 
 /// A restore whose backup is from before an upgrade.

@@ -102,19 +102,25 @@ impl Restores {
         cluster: &ClusterRecord,
         from: &Restored,
         (repository, spare): (RepositoryRecord, Bytes),
-        old_version: super::restore_upgraded::FindVersion<'_>,
+        find_version: super::restore_upgraded::FindVersion<'_>,
     ) -> anyhow::Result<()> {
         let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
         let say = |text: String| reported.set(Stage::Doing(text));
-        let carrying =
-            from.recovers.as_deref().map(|asked| Carrying { nodes, instance, copy: cluster, asked, say: &say });
+        let carrying = from.recovers.as_deref().map(|asked| Carrying {
+            nodes,
+            instance,
+            copy: cluster,
+            asked,
+            find_version,
+            say: &say,
+        });
         if let Some(carrying) = &carrying {
             // An earlier attempt may have committed.
             carrying.settle().await?;
         }
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
-            let upgrade = AcrossUpgrade::find(from, &repository, old_version).await?;
+            let upgrade = AcrossUpgrade::find(from, &repository, find_version).await?;
             let steps = Steps::find(from, &repository).await?;
             let limits = Limits {
                 only: steps.as_ref().map(Steps::needed_tables).or_else(|| shortcuts::needed_tables(instance, from)),

@@ -4,6 +4,7 @@
 
 use super::carrier::{self, Login, Recovery};
 use super::peer_requests::Nodes;
+use super::restore_upgraded::FindVersion;
 use crate::network::calls::{Call, CallError};
 use crate::network::peers::PeerAddress;
 use http::StatusCode;
@@ -40,6 +41,7 @@ pub struct Carrying<'a> {
     pub instance: &'a AnyInstance,
     pub copy: &'a ClusterRecord,
     pub asked: &'a Recovers,
+    pub find_version: FindVersion<'a>,
     pub say: &'a (dyn Fn(String) + Send + Sync),
 }
 
@@ -107,7 +109,12 @@ impl Carrying<'_> {
         loop {
             let compared = async {
                 let (into, epoch) = self.log_in().await?;
-                self.in_epoch(epoch, self.instance.compare_objects(&into)).await
+                let major = self.nodes.cluster(self.asked.into)?.postgres_major;
+                if major == self.instance.config().major {
+                    return self.in_epoch(epoch, self.instance.compare_objects(&into)).await;
+                }
+                let new = (self.find_version)(self.asked.into, major)?;
+                self.in_epoch(epoch, self.instance.on_host()?.compare_upgraded_objects(&into, &new)).await
             };
             match compared.await {
                 Ok(differences) => return differences,

@@ -8,7 +8,7 @@ use super::session::{Result, Session, enter, obstacle};
 use super::{entries, parts};
 use crate::atomic_files::{self, Survives};
 use crate::instance::disk::blocking_io::on_disk;
-use crate::instance::{Instance, InstanceConfig};
+use crate::instance::{Instance, InstanceConfig, NewVersion};
 use pgstead_types::backups::{LeftOut, RecoveryReport};
 use pgstead_types::server_address::ServerAddress;
 use serde::{Deserialize, Serialize};
@@ -171,15 +171,23 @@ impl Expected {
 impl Instance {
     /// Lists what still differs after the commit of [`Self::load_objects`].
     pub async fn compare_objects(&self, into: &ServerAddress) -> Result<Vec<LeftOut>> {
-        let config = self.config();
-        let path = config.data_dir.join(FILE);
-        let expected = on_disk("read", &path.clone(), move || atomic_files::read_json::<Expectations>(&path)).await?;
-        let expected = expected.ok_or_else(|| obstacle("the temporary copy is gone".into()))?;
-        let gone = || obstacle(format!("database {} is gone", expected.database));
-        let leader = enter(into, &expected.database).await?.ok_or_else(gone)?;
-        let cluster = Session::Cluster(leader.client());
-        let mut live = entries::read_live(&config, cluster, &into.with_database(&expected.database)).await?;
-        parts::add(cluster, &mut live, |table| expected.tables.contains(&table.key())).await?;
-        Ok(expected.differences(&live))
+        compare(&self.config(), into).await
     }
+
+    /// The same for a cluster that was upgraded to `new` since the copy's moment. `pg_dump` refuses a server of a later version.
+    pub async fn compare_upgraded_objects(&self, into: &ServerAddress, new: &NewVersion) -> Result<Vec<LeftOut>> {
+        compare(&self.config().of_version(new), into).await
+    }
+}
+
+async fn compare(config: &InstanceConfig, into: &ServerAddress) -> Result<Vec<LeftOut>> {
+    let path = config.data_dir.join(FILE);
+    let expected = on_disk("read", &path.clone(), move || atomic_files::read_json::<Expectations>(&path)).await?;
+    let expected = expected.ok_or_else(|| obstacle("the temporary copy is gone".into()))?;
+    let gone = || obstacle(format!("database {} is gone", expected.database));
+    let leader = enter(into, &expected.database).await?.ok_or_else(gone)?;
+    let cluster = Session::Cluster(leader.client());
+    let mut live = entries::read_live(config, cluster, &into.with_database(&expected.database)).await?;
+    parts::add(cluster, &mut live, |table| expected.tables.contains(&table.key())).await?;
+    Ok(expected.differences(&live))
 }

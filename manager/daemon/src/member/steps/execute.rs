@@ -322,8 +322,11 @@ impl Executor<'_> {
             }
             None => Bytes(0),
         };
-        let old_version = |of, major| self.version_before_upgrade(of, major);
-        backups.restores.run(&backups.nodes, self.instance, self.cluster, from, (repository, spare), &old_version).await
+        let find_version = |of, major| self.version_across_upgrade(of, major);
+        backups
+            .restores
+            .run(&backups.nodes, self.instance, self.cluster, from, (repository, spare), &find_version)
+            .await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {

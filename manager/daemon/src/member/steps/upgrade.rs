@@ -23,8 +23,8 @@ impl<'a> Executor<'a> {
         Ok((conversion, surroundings::version_of(self.context, image, conversion.to_major)?))
     }
 
-    /// The programs that replay a backup of the cluster `of`, from before its upgrade.
-    pub(super) fn version_before_upgrade(&self, of: ClusterId, major: u16) -> anyhow::Result<NewVersion> {
+    /// The programs of the cluster `of`, which an upgrade separates from this member.
+    pub(super) fn version_across_upgrade(&self, of: ClusterId, major: u16) -> anyhow::Result<NewVersion> {
         if self.cluster.spec.image.is_none() {
             let missing = || format!("the backup is from before an upgrade; install Postgres {major} on this host too");
             return self.context.runtimes.version(None, major).with_context(missing);

@@ -22,6 +22,9 @@ mod slow {
         bed.run_command("cluster upgrade app --to 17 --max-pause 10m --yes").await?;
         let after_upgrade = bed.insert(3).await?;
         bed.insert(4).await?;
+        // The copy runs the old version, whose `pg_dump` cannot compare the new cluster with it.
+        bed.run_command(&format!("cluster recover app --table t --at {before_upgrade} --as t_before")).await?;
+        ensure!(bed.sql("app", "select array_agg(id)::text from t_before").await? == "{1}");
         let (written, before) = (writers.stop().await, Contents::read(&bed.superuser("app", "app").await?).await?);
         ensure!(bed.finding("dr", "source_replaced").await?.contains("was upgraded"));
         bed.wait_protected("app").await?;
