@@ -94,7 +94,10 @@ pub enum RecoveryTarget {
     /// Just before the newest drop, or before its run.
     BeforeDrop,
     /// The accident itself replaces the database and the objects that are wanted.
-    Undo(pgstead_types::backups::Undone),
+    Undo {
+        undone: pgstead_types::backups::Undone,
+        again: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

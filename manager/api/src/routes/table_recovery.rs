@@ -24,10 +24,13 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields)]
 pub struct RecoverBody {
     /// Undoes an accident in place, and keeps later work. The id of a loss stands for that loss and the rest of its run, and a
-    /// number for one transaction. Only `repository` and `dry_run` may be given with it.
+    /// number for one transaction. Only `again`, `repository` and `dry_run` may be given with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub undo: Option<Undone>,
+    /// Allows the undo of an accident that was undone before. It also takes back later work that has repeated the accident's changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub again: bool,
     /// Each is `table` or `schema.table`. A part with a dot needs double quotes.
     #[serde(default)]
     pub tables: Vec<String>,
@@ -74,10 +77,11 @@ impl RecoverBody {
         let target = target.target()?;
         let names = [&self.schema, &self.database, &self.new_name, &self.into_schema];
         let target = match (target, self.before_drop, self.undo) {
+            (.., None) if self.again => return Err("--again belongs to --undo; leave it out".into()),
             (Some(target), false, None) => RecoveryTarget::At(target),
             (None, true, None) => RecoveryTarget::BeforeDrop,
             (None, false, Some(undone)) if self.tables.is_empty() && names.iter().all(|name| name.is_none()) => {
-                RecoveryTarget::Undo(undone)
+                RecoveryTarget::Undo { undone, again: self.again }
             }
             (_, _, Some(_)) => return Err("--undo finds the objects and the moment itself; give it alone".into()),
             _ => {

@@ -13,6 +13,9 @@ pub struct RecoverArgs {
     /// Undo an accident in place, and keep later work. Give an id from `backup find` for a loss with its run, or an XID for one transaction
     #[arg(long, value_name = "LOSS|XID", conflicts_with_all = ["table", "schema", "database", "before_drop", "target", "new_name", "into_schema"])]
     pub undo: Option<pgstead_types::backups::Undone>,
+    /// Undo an accident that was undone before. That also takes back later work that has made the same changes
+    #[arg(long, requires = "undo")]
+    pub again: bool,
     /// Bring this table back, such as orders or sales.orders; may be repeated. Case counts
     #[arg(long, value_name = "NAME")]
     pub table: Vec<String>,

@@ -33,6 +33,7 @@ pub async fn run(args: &RecoverArgs, client: &Client, screen: &mut Screen<'_>) -
     let RestoreBody { before, at, position, transaction, before_transaction, named, backup, .. } = target;
     let body = RecoverBody {
         undo: args.undo,
+        again: args.again,
         tables: table,
         schema,
         database,

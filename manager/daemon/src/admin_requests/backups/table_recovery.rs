@@ -34,7 +34,7 @@ impl NodeBackend {
         record.check_can_recover(&cluster)?;
         let (source, mut warnings) = (&cluster.spec.name, Vec::new());
         let is_declared = cluster.spec.databases.contains_key(&wanted.database);
-        let (is_undo, mut from_backup) = (matches!(target, RecoveryTarget::Undo(_)), None);
+        let (is_undo, mut from_backup) = (matches!(target, RecoveryTarget::Undo { .. }), None);
         if is_declared && !is_undo && wanted.objects == Objects::Database && wanted.rename.is_none() {
             return Err(refused(format!(
                 "the cluster's spec names database {}, so pgstead creates an empty one after a drop. Recover it with \
@@ -43,7 +43,7 @@ impl NodeBackend {
             )));
         }
         let target = match target {
-            RecoveryTarget::Undo(undone) => {
+            RecoveryTarget::Undo { undone, again } => {
                 self.ensure_format(SITES, "the undo of an accident").await?;
                 if cluster.spec.environment().runtime == Runtime::Vm {
                     return Err(refused(
@@ -64,6 +64,16 @@ impl NodeBackend {
                     )
                 }));
                 (wanted.database, wanted.objects) = (found.database, Objects::Accident(found.accident));
+                if let Some(at) = self.consensus.record().undone_at(into, &wanted).filter(|_| !again) {
+                    let why = format!(
+                        "{undone} was already undone at {at}. A second undo also takes back later work that has made the same \
+                         changes, such as a row that was deleted on purpose; if you want that, give --again"
+                    );
+                    if !dry_run {
+                        return Err(refused(why));
+                    }
+                    warnings.push(why);
+                }
                 (repository, from_backup) = (Some(located.repository), Some(located.backup));
                 Target::Position(found.end)
             }

@@ -1,6 +1,7 @@
 //! Begins and ends table recoveries. A cancel and the permission to commit exclude each other here, so a cancelled recovery changes nothing.
 
 use super::create::Origin;
+use crate::backups::{Objects, Wanted};
 use crate::codes::EventKind;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::event_data::EventData;
@@ -11,6 +12,12 @@ use crate::record::{
 use crate::{ClusterId, OperationId, WallTime};
 
 const MAY_BE_COMMITTED: &str = "The load may have been committed; look in the cluster before you repeat the recovery";
+
+const DONE: &str = "is done";
+
+fn describe_undo(wanted: &Wanted, outcome: &str) -> String {
+    format!("the undo of {wanted} {outcome}")
+}
 
 impl ClusterRecord {
     pub fn running_recovery(&self) -> Option<&TableRecovery> {
@@ -33,6 +40,12 @@ impl Record {
     /// The running recovery for which `copy` is restored.
     pub fn recovery_with(&self, copy: &ClusterRecord) -> Option<&TableRecovery> {
         self.clusters.get(&copy.recovers()?.into)?.running_recovery().filter(|recovery| recovery.copy == copy.id)
+    }
+
+    /// When the accident of `wanted` was last undone, as far as the events reach. A dry run replaces the cluster's last recovery.
+    pub fn undone_at(&self, into: ClusterId, wanted: &Wanted) -> Option<WallTime> {
+        let message = describe_undo(wanted, DONE);
+        self.events.iter().rfind(|event| event.cluster == Some(into) && event.message == message).map(|event| event.at)
     }
 
     pub fn check_can_recover(&self, into: &ClusterRecord) -> Result<(), Refusal> {
@@ -139,9 +152,9 @@ impl Record {
         let Recovers { operation, into, wanted, dry_run } = &recovery.asked;
         self.end_operation(at, *operation, failure.clone());
         if !*dry_run {
-            let outcome = failure.as_ref().map_or_else(|| "is done".to_string(), |why| format!("failed: {why}"));
+            let outcome = failure.as_ref().map_or_else(|| DONE.to_string(), |why| format!("failed: {why}"));
             let message = match wanted.objects {
-                crate::backups::Objects::Accident(_) => format!("the undo of {wanted} {outcome}"),
+                Objects::Accident(_) => describe_undo(wanted, &outcome),
                 _ => format!("the recovery of {wanted} as it was at {} {outcome}", recovery.moment),
             };
             let data = EventData { succeeded: Some(failure.is_none()), ..EventData::default() };

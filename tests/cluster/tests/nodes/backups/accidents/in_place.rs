@@ -55,7 +55,7 @@ async fn later_work_stays_and_an_undo_can_be_undone() -> anyhow::Result<()> {
         (select count(*) from badge where member not in (select id from member)), (select tgenabled from pg_trigger where tgname = 'fire')) from member";
     bed.expect_value(facts, "4 1 0 0 A").await?;
 
-    let again = bed.recover(&format!("--undo {xid}")).await?;
+    let again = bed.recover(&format!("--undo {xid} --again")).await?;
     ensure!(counts(&again) == "badge 0 0 0 5, member 0 0 0 8, org 0 0 0 1", "{again:#?}");
     let back =
         bed.recover(&format!("--undo {}", undone.transaction.context("the undo names its transaction")?)).await?;
@@ -84,7 +84,11 @@ async fn one_row_is_found_and_a_table_without_a_key_gets_a_copy() -> anyhow::Res
     )
     .await?;
 
-    bed.expect_output(&format!("cluster recover app --undo {}", loss.id), &["no row needed a change"]).await?;
+    // Another recovery and a dry run have come between the undo and its repetition.
+    let repeated = format!("cluster recover app --undo {}", loss.id);
+    bed.run_command(&format!("{repeated} --dry-run")).await?;
+    bed.expect_refusal(&repeated, "was already undone").await?;
+    bed.expect_output(&format!("{repeated} --again"), &["no row needed a change"]).await?;
 
     let xid = bed.commit("alter table badge rename member to owner; update badge set owner = 1").await?;
     let renamed = bed.recover(&format!("--undo {xid}")).await?;
