@@ -9,9 +9,10 @@ use crate::plan::{difference, obeys_restart};
 use crate::screen::Screen;
 use crate::{spec, spec_file};
 use pgstead_api::client::{Client, ClientError, Updated};
-use pgstead_api::view::ClusterView;
+use pgstead_api::view::{ClusterView, FindingView};
 use pgstead_api::{Code, DifferenceView, PlanAction, SpecChange, UpdateCheckView};
 use pgstead_types::spec::{ClusterSpec, HostRule};
+use pgstead_types::{FindingCode, Severity};
 
 /// More than the controller takes steps in a row.
 const TRIES_MAX: usize = 10;
@@ -59,6 +60,12 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,
     };
+    let is_settled = matches!(&updated, Updated::Unchanged(unchanged) if unchanged.operation.is_none());
+    if is_settled && args.restart == Some(RestartAsked::Now) && cluster.findings.iter().any(waits_for_restart) {
+        let restarting = Updated::Changed(client.restart_cluster(&id, None).await?);
+        let done = format!("{} is restarted for an earlier change; its spec matched already", cluster.name);
+        return finish_update(client, &restarting, args.wait, screen, &done).await;
+    }
     if wanted.project != cluster.spec.project {
         screen.warn(&format!(
             "project {} may still know passwords of {1}; change each with `pgstead cluster password {1} --role ROLE --rotate`",
@@ -68,6 +75,11 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     }
     let done = summary(&cluster.name, &check.differences, args.restart);
     finish_update(client, &updated, args.wait, screen, &done).await
+}
+
+/// A newer minor version on a member's host is no part of the spec.
+fn waits_for_restart(finding: &FindingView) -> bool {
+    finding.code == FindingCode::RestartNeeded && (finding.member.is_none() || finding.severity > Severity::Info)
 }
 
 /// `--create`, for a cluster that does not exist.

@@ -152,6 +152,13 @@ async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked()
     let row = session(&bed.read_write("app").await?).await?.query_one("SHOW max_connections", &[]).await?;
     ensure!(row.get::<_, &str>(0) == "120");
     check_says(connections, 0, "matches the file").await?;
+    let update = "cluster update app --set max_connections=130";
+    bed.run_command(update).await?;
+    bed.finding("app", "restart_needed").await?;
+    bed.expect_output(&format!("{update} --restart now"), &["is restarted"]).await?;
+    ensure!(bed.sql("app", "SHOW max_connections").await? == "130");
+    check_says("settings.max_connections = 130", 0, "matches the file").await?;
+    bed.expect_output(&format!("{update} --restart now"), &["nothing changed"]).await?;
 
     let broken = apply("settings = { 'app.jwt_secret' = 'MARK }", "--check").await?;
     ensure!(broken.stderr.contains("line 3") && !broken.stderr.contains("MARK"), "{broken:?}");
