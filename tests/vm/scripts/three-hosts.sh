@@ -55,11 +55,9 @@ export -f member leader_node all_well leads_not all_reachable
 
 # Each line of the output is an acknowledged row.
 write_rows() {
-    # Without these, the client would wait for ever at the gateway of a host that is cut off.
-    local keepalives="keepalives_idle=10 keepalives_interval=5 keepalives_count=4 tcp_user_timeout=30000"
     while [ ! -e /tmp/stop ]; do
         yes 'INSERT INTO rows DEFAULT VALUES RETURNING id, pg_sleep(0.1);' |
-            pgstead psql app -- -d "$keepalives" -qAt -F ' ' -v ON_ERROR_STOP=1 -f - 2>>/tmp/client || sleep 0.5
+            pgstead psql app -- -qAt -F ' ' -v ON_ERROR_STOP=1 -f - 2>>/tmp/client || sleep 0.5
     done >>"$acked"
 }
 goes_on() {

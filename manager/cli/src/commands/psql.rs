@@ -2,6 +2,7 @@
 //! left behind however the processes end.
 
 use crate::args::PsqlArgs;
+use crate::connection::keepalives;
 use crate::exit::{Exit, Failure};
 use pgstead_api::ConnectionParams;
 use pgstead_api::client::Client;
@@ -14,6 +15,8 @@ use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use tokio::signal::unix::{SignalKind, signal};
+
+const SERVICE: &str = "pgstead";
 
 pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
     if args.superuser {
@@ -43,11 +46,13 @@ fn outcome(status: std::process::ExitStatus) -> Result<(), Failure> {
     }
 }
 
-/// The CA and the password file for libpq. They have no name, and exist only while this process or psql, which inherits them, has them
-/// open.
+/// The CA, the password file and the service file for libpq. They have no name, and exist only while this process or psql, which inherits
+/// them, has them open.
 struct Files {
     ca: File,
     passwords: File,
+    /// libpq has no variables for keep-alives, and the user's own arguments may name the database.
+    service: File,
 }
 
 impl Files {
@@ -62,7 +67,9 @@ impl Files {
         };
         let escape = |text: &str| text.replace('\\', "\\\\").replace(':', "\\:");
         let line = format!("*:*:*:{}:{}\n", escape(&connection.user), escape(&connection.password));
-        Ok(Self { ca: write(&connection.ca_pem)?, passwords: write(&line)? })
+        let service =
+            format!("[{SERVICE}]\n{}", keepalives().map(|(name, value)| format!("{name}={value}\n")).concat());
+        Ok(Self { ca: write(&connection.ca_pem)?, passwords: write(&line)?, service: write(&service)? })
     }
 }
 
@@ -90,6 +97,8 @@ fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> V
         ("PGSSLMODE", "verify-full".into()),
         ("PGSSLROOTCERT", path(&files.ca)),
         ("PGPASSFILE", path(&files.passwords)),
+        ("PGSERVICEFILE", path(&files.service)),
+        ("PGSERVICE", SERVICE.into()),
         // A dead host must not hold up the next one for minutes.
         ("PGCONNECT_TIMEOUT", "10".into()),
     ];

@@ -187,7 +187,7 @@ fn jdbc(login: &Login<'_>) -> String {
 }
 
 /// libpq's keepalive parameters, for drivers that pass all parameters on to libpq.
-fn keepalives() -> [(&'static str, u32); 4] {
+pub fn keepalives() -> [(&'static str, u32); 4] {
     [
         ("keepalives_idle", IDLE_SECS),
         ("keepalives_interval", INTERVAL_SECS),

@@ -5,7 +5,7 @@ mod formats;
 mod login;
 mod save;
 
-pub use formats::Format;
+pub use formats::{Format, keepalives};
 pub use login::{Endpoint, Login, needs_system_cas};
 pub use save::{CA_NAME, absolute, save, write as write_files};
 

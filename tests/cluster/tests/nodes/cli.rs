@@ -64,6 +64,18 @@ fn commands(text: &str) -> Vec<String> {
     pieces.into_iter().map(clean).filter(|piece| piece.starts_with("pgstead ")).collect()
 }
 
+/// Without keep-alives, psql would wait for two hours at the gateway of a host that has lost its power.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn psql_probes_a_silent_gateway_within_seconds() -> anyhow::Result<()> {
+    let bed = Bed::start_with(pgstead_cluster_tests::Setup { nodes: 1, ..Default::default() }).await?;
+    bed.run_command("cluster create app --members 1").await?;
+    let own_socket = r#"\! ss --tcp --options --processes | grep "pid=$PPID,""#;
+    let socket = bed.pgstead(&["psql", "app", "--", "-X", "-d", "app", "-c", own_socket]).await?.output()?;
+    let timer = socket.split_once("timer:(keepalive,").with_context(|| socket.clone())?.1;
+    ensure!(!timer.contains("min"), "{socket}");
+    Ok(())
+}
+
 mod quick {
     use super::*;
 
