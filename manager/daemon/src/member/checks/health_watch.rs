@@ -151,13 +151,8 @@ impl HealthWatch {
     /// Whether to open the volume again, because its data is not recognised. In Linux 6.12, ext4 also refuses reads after an error.
     /// The agent then begins no step whose failure would lead to the remount.
     pub fn reopens_unreadable(&mut self, seen: &MemberReport) -> bool {
-        let is_unreadable =
-            matches!((&seen.postgres, &seen.data), (PostgresSeen::Down { .. }, DataSeen::Foreign { .. }));
-        let is_due = is_unreadable && self.storage.reopened.is_none_or(|at| Tick::now().since(at) >= STORAGE_EVERY);
-        if is_due {
-            self.storage.reopened = Some(Tick::now());
-        }
-        is_due
+        let is_down = matches!(seen.postgres, PostgresSeen::Down { .. });
+        is_down && self.storage.take_reopening(&seen.data, Tick::now())
     }
 
     /// Returns the troubles, which the agent reads. Queries and writes run in the background. `source` gives the address and credentials for connecting to an upstream.
@@ -328,6 +323,15 @@ impl Storage {
         self.failures >= STORAGE_FAILURES && std::mem::take(&mut self.needs_remount)
     }
 
+    fn take_reopening(&mut self, data: &DataSeen, now: Tick) -> bool {
+        let is_due =
+            matches!(data, DataSeen::Foreign { .. }) && self.reopened.is_none_or(|at| now.since(at) >= STORAGE_EVERY);
+        if is_due {
+            self.reopened = Some(now);
+        }
+        is_due
+    }
+
     fn look(&mut self, instance: &Arc<AnyInstance>) -> Option<Trouble> {
         if let Some(outcome) = self.check.take() {
             self.note(outcome);
@@ -378,6 +382,17 @@ mod tests {
         assert_eq!(remounts(&[Errno::NOSPC, Errno::IO]), [true, false]);
         assert_eq!(remounts(&[Errno::IO]), [false, false]);
         assert_eq!(remounts(&[Errno::NOSPC, Errno::NOSPC]), [false, false]);
+    }
+
+    #[test]
+    fn only_unreadable_data_reopens_its_volume_and_not_at_every_turn() {
+        let (mut storage, start) = (Storage::default(), Tick::from_millis(1000));
+        let unreadable = DataSeen::Foreign { why: "pg_control cannot be read: Input/output error".to_string() };
+        assert!(
+            !storage.take_reopening(&DataSeen::Absent, start) && !storage.take_reopening(&DataSeen::Partial, start)
+        );
+        let turns = [start, start + STORAGE_EVERY / 2, start + STORAGE_EVERY];
+        assert_eq!(turns.map(|now| storage.take_reopening(&unreadable, now)), [true, false, true]);
     }
 
     #[test]
