@@ -276,14 +276,17 @@ impl Backend for NodeBackend {
     }
 
     async fn remove_node(&self, node: NodeId) -> Result<(), Rejected> {
-        if node == self.consensus.node() {
-            return Err(Rejected::Conflict {
-                why: "this node is the controller; stop its daemon first, and ask another node".into(),
-            });
-        }
         let command = Command::RemoveNode { at: WallTime::now(), node };
+        let tried = Record::clone(&self.consensus.record()).apply(&command);
+        if node == self.consensus.node() {
+            // Nobody must be told to shut down a host that still has members.
+            tried?;
+            let why = "the node to remove is the controller; run `pgstead node shutdown` and `systemctl stop pgstead` there, \
+                       and ask another node";
+            return Err(Rejected::Conflict { why: why.into() });
+        }
         // A removal that the record refuses must not change the voters.
-        if Record::clone(&self.consensus.record()).apply(&command).is_ok() {
+        if tried.is_ok() {
             let unreachable = self.reachability.unreached().into_keys().collect();
             let released = raft_membership::release_needed_vote(&self.consensus, node, unreachable).await;
             released.map_err(|why| Rejected::Conflict {
@@ -374,7 +377,7 @@ impl Backend for NodeBackend {
         let answer = self.peers.call(&node.into(), Lane::Forward, request, FOR_OPERATOR).await;
         answer.map_err(|error| {
             let why = match self.lines.drops_large_packets(to) {
-                true => format!("{error}; the line to {} drops large packets, so ask another node", node.name),
+                true => format!("{error}; the network path to {} drops large packets, so ask another node", node.name),
                 false => error.to_string(),
             };
             match error {
@@ -446,11 +449,9 @@ impl Backend for NodeBackend {
             return Err("this node has not received the record yet".to_string());
         }
         if self.lines.way_to_controller().is_some() {
-            return Err(
-                "this node has no line to the controller, so its record is not current; the other nodes have a \
+            return Err("this node cannot reach the controller, so its record is not current; the other nodes have a \
                         quorum. `pgstead network` shows the lines"
-                    .to_string(),
-            );
+                .to_string());
         }
         match (self.reachability.no_quorum(), self.consensus.leadership().leader) {
             (Some(why), _) => Err(format!("the Raft group has no quorum: {why}")),

@@ -128,7 +128,13 @@ fn judge_members(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberVi
             return (Health::Creating, format!("the first leader, {leader}, is being created"));
         }
         Leadership::Electing { .. } => {
-            return (Health::NoLeader, format!("epoch {} has no leader yet: members are promising", cluster.epoch));
+            return (
+                Health::NoLeader,
+                format!(
+                    "epoch {} has no leader yet; `pgstead findings` says what its election waits for",
+                    cluster.epoch
+                ),
+            );
         }
         Leadership::Chosen { .. } => {
             return (Health::NoLeader, format!("{leader} is elected and waiting to be promoted"));

@@ -359,7 +359,7 @@ impl NodeConfig {
             }
             (Some(user), true) if user == "root" => Err("run_as must be an unprivileged user".to_string()),
             (Some(user), false) if Some(user.as_str()) != current_user().as_deref() => Err(format!(
-                "run_as = {user:?} needs a daemon that runs as root; remove it to run Postgres as the daemon's user"
+                "run_as = {user:?} needs root; run this command as root, or remove run_as to run Postgres as your own user"
             )),
             _ => Ok(()),
         }

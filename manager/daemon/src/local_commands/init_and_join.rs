@@ -67,8 +67,8 @@ fn existing_node(config: &NodeConfig, token: Option<&TokenBody>) -> anyhow::Resu
     let layout = Layout::new(&config.data_dir);
     let refusal = |why: &str| {
         anyhow::anyhow!(
-            "this directory already belongs to a node ({}), and {why}. Nothing was changed; start it with `pgstead node run`, or \
-             choose another data_dir",
+            "this directory already belongs to a node ({}), and {why}. Nothing was changed. To keep that node, start its \
+             daemon. To discard it with all of its data, run `systemctl disable pgstead`, reboot, and empty the directory",
             config.data_dir.display()
         )
     };

@@ -141,3 +141,27 @@ async fn a_host_hands_over_for_a_shutdown_or_a_maintenance_and_not_for_a_restart
     ensure!(bed.member_on("app", second).await?.in_sync_set);
     bed.nothing_is_lost(writers).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_controller_is_removed_once_it_is_empty_and_leaves_no_process_and_no_lock() -> anyhow::Result<()> {
+    let mut bed = Bed::start(4).await?;
+    let nodes = bed.client()?.nodes().await?;
+    let name = &nodes.iter().find(|node| node.controller).context("a controller")?.name;
+    let old = bed.nodes().iter().find(|node| node.name == *name).context("one of these")?.number;
+    let remove = format!("node remove {name}");
+    // This comes first, because a controller that gets a leader hands its work to another node.
+    bed.expect_refusal(&remove, "pgstead node shutdown").await?;
+    bed.create("app", "--members 4").await?;
+    bed.expect_refusal(&remove, &format!("pgstead node drain {name}")).await?;
+    bed.run_command("cluster delete app --now --yes").await?;
+
+    let config = bed.node(old).config().display().to_string();
+    bed.pgstead_as(old, &["node", "shutdown", "--config", &config], &[]).await?.output()?;
+    terminate(&mut bed, old).await?;
+    let is_empty =
+        async || if bed.processes(old).is_empty() { Ok(()) } else { Err(format!("{:?}", bed.processes(old))) };
+    bed.wait_for("every process of the host has ended", SOON, is_empty).await?;
+    let is_removed = async || bed.run_command(&remove).await.map_err(|error| format!("{error:#}"));
+    bed.wait_for("another controller removes the node", SOON, is_removed).await?;
+    bed.expect_output(&format!("node maintain n{}", bed.others(old)[0]), &["may go down now"]).await.map(drop)
+}

@@ -104,6 +104,17 @@ async fn a_lost_host_is_told_with_its_times_and_its_effects() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_never_reported_is_not_silent_since_before_it_joined() {
+    let fake = fleet(5, 6, FleetState::Trouble);
+    observe(&fake, |observed| {
+        observed.nodes.remove(&node(1));
+        observed.controller_age_ms = u64::try_from(NOW.0).unwrap();
+    });
+    let joined = fake.record().nodes.get(&node(1)).unwrap().joined_at;
+    assert_eq!(host(&status(&fake, "").await, "db1").unreachable_since, Some(joined.to_string()));
+}
+
+#[tokio::test]
 async fn a_new_controller_keeps_the_start_of_a_silence_and_restarts_the_wait_for_a_replacement() {
     let fake = fleet(5, 6, FleetState::Trouble);
     observe(&fake, |observed| {

@@ -119,6 +119,7 @@ fn silent_since(world: &World<'_>, node: NodeId) -> Option<WallTime> {
     }
     let silent_ms = seen.and_then(|seen| seen.silent_ms).unwrap_or(observed.controller_age_ms);
     let since = observed.at.0.saturating_sub(i64::try_from(silent_ms).ok()?);
+    let since = since.max(world.record.nodes.get(&node)?.joined_at.0);
     Some(WallTime(since - since.rem_euclid(1000)))
 }
 

@@ -103,7 +103,7 @@ impl Record {
                     self.clusters_on(*node).find(|(cluster, _)| !cluster.lifecycle.is_deleting())
                 {
                     return Err(conflict(format!(
-                        "node {} holds a member of cluster {}",
+                        "node {0} holds a member of cluster {1}; move its members away with `pgstead node drain {0}`",
                         known.name, cluster.spec.name
                     )));
                 }
