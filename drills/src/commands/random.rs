@@ -79,10 +79,10 @@ impl Rounds<'_> {
             return Ok(());
         };
         if !self.args.skip_unsupported {
-            let advice = "Nothing was run; --skip-unsupported leaves out cut lines, bad disks and slow replay";
+            let advice = "Nothing was run; --skip-unsupported leaves out network cuts, bad disks and slow replay";
             return Err(Failure::new(Exit::Refused, format!("{why}. {advice}")));
         }
-        say(stage, &format!("warning: cut lines, bad disks and slow replay are left out: {why}"));
+        say(stage, &format!("warning: network cuts, bad disks and slow replay are left out: {why}"));
         self.clone().draw().map(drop)
     }
 

@@ -256,7 +256,7 @@ impl Source<'_> {
         for table in tables {
             let (origin, LineTable { between, rtt, loss, rate, breaks }) = (self.of(&table), table.into_inner());
             if all.len() < 2 {
-                return Err(origin.refuses("a line needs two regions; name them in `hosts`, as in \"eu/a\""));
+                return Err(origin.refuses("a [[line]] needs two regions; name them in `hosts`, as in \"eu/a\""));
             }
             let regions = match &between {
                 Some(named) => {
@@ -285,7 +285,7 @@ impl Source<'_> {
                 return Err(breaks_origin.refuses(format!("that is too short; expected at least {BREAK_MIN:?}")));
             }
             if rtt.is_none() && loss.is_none() && rate.is_none() && breaks.is_none() {
-                return Err(origin.refuses("this line changes nothing; give it `rtt`, `loss`, `rate` or `breaks`"));
+                return Err(origin.refuses("this [[line]] changes nothing; give it `rtt`, `loss`, `rate` or `breaks`"));
             }
             for one in &regions {
                 for other in regions.iter().filter(|other| one < *other) {

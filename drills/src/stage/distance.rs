@@ -34,7 +34,7 @@ impl Distance {
         let words = ["nsenter", &enter, &scratch.binary, "drill", "keep", "lines"];
         let mut keeper = Helper::start(command::of(&words), Stdio::piped())?;
         keeper.tell(&serde_json::to_string(&plan)?).await;
-        keeper.expect(READY).await.context("the lines between the regions cannot be set up")?;
+        keeper.expect(READY).await.context("the network paths between the regions cannot be set up")?;
         Ok(Self { plan, keeper: Mutex::new(keeper) })
     }
 
@@ -44,6 +44,6 @@ impl Distance {
     }
 
     pub async fn end(self) -> anyhow::Result<()> {
-        self.keeper.into_inner().end().await.context("the lines between the regions failed")
+        self.keeper.into_inner().end().await.context("the network paths between the regions failed")
     }
 }

@@ -9,7 +9,7 @@ use pgstead_types::network::mesh::MeshState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The lines as one node has measured them, or has heard of them from the hosts that it reaches.
+/// The network paths as one node has measured them, or has heard of them from the hosts that it reaches.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkView {
     /// The name of that node.
@@ -25,7 +25,7 @@ pub struct NetworkView {
 #[serde(rename_all = "snake_case")]
 pub enum LineStateView {
     Up,
-    /// Some lines between the two regions are up, and some are down.
+    /// Some network paths between the two regions are up, and some are down.
     PartlyDown,
     /// The far host is silent.
     Down,
@@ -40,7 +40,7 @@ pub struct RegionLineView {
     pub state: LineStateView,
     /// The shortest round trip between hosts of the two regions.
     pub round_trip_us: Option<u32>,
-    /// The highest loss among those lines that are up.
+    /// The highest loss among those network paths that are up.
     pub loss_percent: Option<u8>,
     /// The nodes through which the mesh sends traffic between the two regions.
     #[serde(default)]
@@ -55,11 +55,11 @@ pub struct LineView {
     pub to: String,
     pub to_region: String,
     pub state: LineStateView,
-    /// The last known value stays while the line is down.
+    /// The last known value stays while the path is down.
     pub round_trip_us: Option<u32>,
-    /// The share of the last minute's pings that were lost or had to be sent again; `null` unless the line is up.
+    /// The share of the last minute's pings that were lost or had to be sent again; `null` unless the path is up.
     pub loss_percent: Option<u8>,
-    /// How often the line went down in the last five minutes.
+    /// How often the path went down in the last five minutes.
     pub outages: u8,
     /// The node through which the mesh sends this traffic. State and round trip are then those of the relayed path.
     pub relay: Option<String>,

@@ -39,7 +39,7 @@ pub fn host_lines(view: &NetworkView, width: u16) -> String {
 
 fn with_findings(view: &NetworkView, lines: String, width: u16) -> String {
     if view.lines.is_empty() {
-        return format!("{} knows no other node, so there are no lines", view.seen_from);
+        return format!("{} knows no other node, so there are no network paths", view.seen_from);
     }
     let mut parts = vec![format!("as seen from {}", view.seen_from), lines];
     if !view.findings.is_empty() {

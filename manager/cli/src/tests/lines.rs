@@ -8,7 +8,7 @@ use pgstead_types::{Finding, FindingCode};
 #[tokio::test]
 async fn lines_are_shown_by_region_and_by_host_with_their_findings() {
     let all = deployment().await;
-    assert!(all.run("network").await.out.contains("there are no lines"));
+    assert!(all.run("network").await.out.contains("there are no network paths"));
     let up = LineSeen { state: LineState::Up, round_trip_us: Some(80_400), loss_percent: 2, ..LineSeen::default() };
     let down = LineSeen { state: LineState::Down, round_trip_us: Some(300), loss_percent: 9, outages: 1, ..up };
     all.fake.state().lines.matrix = [(node(1), [(node(2), up)].into()), (node(2), [(node(1), down)].into())].into();

@@ -54,7 +54,7 @@ async fn show(visit: Visit, asked: Asked) -> Response {
         (used)
         (areas(&status))
         @if !status.lines.is_empty() {
-            (Card::new("Lines between regions").hint("the shortest round trip").id("lines").body(html! {
+            (Card::new("Network between regions").hint("the shortest round trip").id("lines").body(html! {
                 div.pad { (region_lines(&status.lines, LINES_MAX)) }
             }))
         }

@@ -92,7 +92,7 @@ pub(crate) fn leader_seen<'a>(
             };
             if standbys.connected > 0 && !only_neighbours_are_connected(cluster, observed, policy, leader) {
                 let text = format!(
-                    "the node of leader {name} {what}, but {} of its standbys hear its Postgres: no failover; look at its daemon, and at its line to the controller",
+                    "the node of leader {name} {what}, but {} of its standbys hear its Postgres: no failover; look at its daemon, and at its network path to the controller",
                     standbys.connected
                 );
                 let until = standbys.next.map(|left| observed.now + left);

@@ -82,9 +82,9 @@ fn describe(
     let (near, far) = (record.nodes.get(&me)?, record.nodes.get(&standby.node)?);
     let Backlog { lag, delay, received_per_second } = backlog;
     let text = format!(
-        "the line from region {} ({}) to region {} ({}) carries WAL more slowly than the leader writes it: {} receives \
+        "the network path from region {} ({}) to region {} ({}) carries WAL more slowly than the leader writes it: {} receives \
          {received_per_second} per second, and is {lag} and at least {} s behind. Commits that need this standby wait as \
-         long. Load data in smaller batches, set wal_compression, or get a faster line. A slow disk on {} has the same \
+         long. Load data in smaller batches, set wal_compression, or get more bandwidth. A slow disk on {} has the same \
          effect",
         near.region,
         near.name,

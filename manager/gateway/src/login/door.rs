@@ -30,7 +30,7 @@ impl Door {
                 Err(format!("cluster {name} takes no clients through edges; set gateway.edges = true"))
             }
             // The client has connected again by now, and must not wait for the locks of its old transaction.
-            Some(node) if cluster.cuts().is_silent(*via) => Err(format!("the line to {} is down", node.name)),
+            Some(node) if cluster.cuts().is_silent(*via) => Err(format!("the network path to {} is down", node.name)),
             Some(_) => Ok(()),
         }
     }

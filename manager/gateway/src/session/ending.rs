@@ -70,7 +70,7 @@ impl Unmoved {
             Cause::StandbyLost => format!("the connection to this standby of cluster {cluster} was lost"),
             Cause::Stale => format!("this member of cluster {cluster} lags by more than max_lag"),
             Cause::LineDown => {
-                format!("this gateway's line to cluster {cluster} is down, and new connections take a detour")
+                format!("this gateway's network path to cluster {cluster} is down, and new connections take a detour")
             }
         };
         let why = match (self.obstacle.map(Obstacle::explain), &self.detail) {

@@ -97,7 +97,7 @@ async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>
             let verdict = steady.judge(probe(&table, node).await);
             if found.send_if_modified(|cuts| cuts.0.insert(node, verdict) != Some(verdict)) {
                 let node = table.network.directory.nodes.get(&node).map(|node| node.name.as_str());
-                tracing::info!(node, ?verdict, "probed a host whose line is down");
+                tracing::info!(node, ?verdict, "probed a host whose network path is down");
             }
         }
         drop(table);

@@ -39,7 +39,7 @@ pub struct StatusView {
     pub clusters: Vec<StatusClusterView>,
     /// How many clusters match the filters, before `offset` and `limit`.
     pub clusters_matching: u32,
-    /// The lines between different regions, without their relays. Empty if no pings run, or if the token's scope is not the deployment.
+    /// The network paths between different regions, without their relays. Empty if no pings run, or if the token's scope is not the deployment.
     pub lines: Vec<RegionLineView>,
     /// The first 10 errors and warnings. `GET /v1/findings` has all.
     pub findings: Vec<FindingView>,

@@ -58,7 +58,7 @@ fn region_label(region: &str, home: Option<&str>, status: Option<&StatusView>) -
     html! {
         (if region.is_empty() { "Region unknown" } else { region })
         @match line.map(|line| (line.state, line.round_trip_us)) {
-            Some((LineStateView::Down, _)) => { " · " span.bad.toned { "line down" } }
+            Some((LineStateView::Down, _)) => { " · " span.bad.toned { "network path down" } }
             Some((_, Some(round_trip_us))) => { " · " (units::number(f64::from(round_trip_us) / 1000.0)) " ms" }
             _ => {}
         }

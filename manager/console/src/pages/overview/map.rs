@@ -58,7 +58,7 @@ pub(super) fn map(status: &StatusView, grouping: Grouping, commits: &Commits, no
         }
         @if !status.lines.is_empty() || is_partial {
             footer {
-                @if !status.lines.is_empty() { span { "Lines between regions" } (region_lines(&status.lines, LINES_MAX)) }
+                @if !status.lines.is_empty() { span { "Network between regions" } (region_lines(&status.lines, LINES_MAX)) }
                 @if is_partial {
                     span.rest { "The worst " (status.clusters.len()) " of " (units::count(status.clusters_matching.into())) }
                     (more("/ui/clusters", "All clusters"))

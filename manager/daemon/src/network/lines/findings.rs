@@ -88,13 +88,13 @@ fn describe(directory: &Directory, fault: Fault, regions: [&str; 2], ends: &Ends
         true => names(directory, &ends[end]),
         false => format!("region {} ({})", regions[end], names(directory, &ends[end])),
     });
-    let line = format!("the line between {one} and {other}");
+    let line = format!("the network path between {one} and {other}");
     match fault {
         Fault::Broken => Finding::warning(
             FindingCode::LineBroken,
             format!(
                 "{line} is broken: both ends are running, but they do not reach each other. Check the routes and \
-                 firewalls between them; `pgstead network --nodes` shows all lines"
+                 firewalls between them; `pgstead network --nodes` shows all network paths"
             ),
         ),
         Fault::OneWay => Finding::warning(
@@ -185,7 +185,7 @@ mod tests {
             panic!("expected two findings")
         };
         assert_eq!((of_all.code.as_str(), of_all.cluster, of_cluster.cluster.is_some()), ("line_broken", None, true));
-        assert!(of_all.message.starts_with("the line between region a (n1) and region c (n3, n4) is broken"));
+        assert!(of_all.message.starts_with("the network path between region a (n1) and region c (n3, n4) is broken"));
         assert!(of_cluster.message.contains("Standbys on n3 cannot stream from the leader on n1"), "{of_cluster}");
         assert_eq!(found(&[1, 2], &[(2, 4, DOWN)]).len(), 1, "one end is enough, and the cluster has no member there");
     }

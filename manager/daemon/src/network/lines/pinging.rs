@@ -147,9 +147,9 @@ impl LineWatch {
         let turn = turn?;
         let name = self.table().directory().nodes.get(&node).map_or_else(|| node.to_string(), |at| at.name.clone());
         match turn {
-            Turn::WentDown => tracing::warn!(node = %name, "the line to a node is down"),
+            Turn::WentDown => tracing::warn!(node = %name, "the network path to a node is down"),
             Turn::Healed => {
-                tracing::info!(node = %name, "the line to a node has healed");
+                tracing::info!(node = %name, "the network path to a node has healed");
                 self.peers.renew_connections(node);
             }
         }
