@@ -76,6 +76,7 @@ const TIED: &[&str] = &[
     "addPorts.first",
     "addPorts.last",
     "restoreCluster.delay_s",
+    "recoverTables.again",
     "recoverTables.backup",
     "recoverTables.before_drop",
     "recoverTables.before_transaction",
