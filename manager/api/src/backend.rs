@@ -68,6 +68,8 @@ pub trait Backend: Send + Sync + 'static {
         (took * 20).min(Duration::from_millis(750))
     }
 
+    /// Begins the newest format of the record that the hosts allow, unless that is done.
+    async fn begin_newest_format(&self);
     /// Refuses a feature until every host knows the record's format version `form`. `what` is the subject of the refusal.
     async fn require_format(&self, form: u32, what: &str) -> Result<(), Rejected>;
     /// Records a command that needs no work besides. Its transition checks it.

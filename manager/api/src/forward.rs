@@ -65,10 +65,14 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
     } else {
         backend.controller()
     };
+    let reads = request.method().is_safe();
     if controller == Some(backend.node()) {
+        // A chore does that too, but a script's first requests after `pgstead init` come sooner.
+        if !reads {
+            backend.begin_newest_format().await;
+        }
         return next.run(request).await;
     }
-    let reads = request.method().is_safe();
     if ends_here(&request) {
         return if reads {
             next.run(request).await

@@ -91,6 +91,10 @@ impl Backend for NodeBackend {
         self
     }
 
+    async fn begin_newest_format(&self) {
+        self.try_begin_format().await;
+    }
+
     async fn require_format(&self, form: u32, what: &str) -> Result<(), Rejected> {
         self.ensure_format(form, what).await
     }

@@ -122,6 +122,9 @@ impl Backend for Fake {
     fn imports(&self) -> &dyn crate::imports::ImportService {
         self
     }
+    async fn begin_newest_format(&self) {
+        self.state().tries_of_newest_format += 1;
+    }
     async fn require_format(&self, form: u32, _: &str) -> Result<(), Rejected> {
         let begin = Command::begin_format(form, WallTime(0)).filter(|_| !self.record().has_format(form));
         Ok(begin.map_or(Ok(()), |begin| self.apply(&begin))?)

@@ -22,6 +22,7 @@ pub struct State {
     pub peers: BTreeMap<NodeId, Router>,
     /// The forwarded requests, as `METHOD path`.
     pub forwarded: Vec<String>,
+    pub tries_of_newest_format: usize,
     /// Each cluster's backups. While this is empty, the node refuses all requests about backups.
     pub archives: BTreeMap<pgstead_types::ClusterId, Vec<crate::view::ArchiveView>>,
     /// The losses in every cluster's backups, newest first.

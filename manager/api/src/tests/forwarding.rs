@@ -33,6 +33,16 @@ async fn a_write_goes_to_the_controller_and_its_answer_comes_back() {
     assert_eq!(unknown.problem(), "invalid");
 }
 
+#[tokio::test]
+async fn the_controller_begins_the_newest_format_before_each_change() {
+    let (first, second) = two_nodes();
+    let (api, tries) = (router(&second), || [&first, &second].map(|fake| fake.state().tries_of_newest_format));
+    assert_eq!(get(&api, "/v1/clusters/app").await.status, StatusCode::OK);
+    assert_eq!(tries(), [0, 0]);
+    assert_eq!(post(&api, "/v1/clusters/app/restart", "").await.status, StatusCode::ACCEPTED);
+    assert_eq!(tries(), [1, 0]);
+}
+
 #[test]
 fn no_node_answers_a_change_by_itself() {
     for route in crate::ROUTES.iter().filter(|route| route.method != "GET") {
