@@ -35,9 +35,12 @@ ip address add 10.0.1.11/32 dev lo
 make_host db1
 allow_packages db1
 mkdir -p "$work/db1/mnt/backups"
+# The host has Debian's Postgres already, and that package enables its unit.
+cp /lib/systemd/system/postgresql.service "$work/db1/units/"
 install -D -m 644 -t "$work/db1/checkout/target/package" "$package"
 printf '%s\n' 'make() { [ "$*" = package ]; }' 'cd /checkout' 'set -euxo pipefail' "$commands" >"$work/db1/readme.sh"
 boot db1
+on db1 systemctl --quiet enable --now postgresql
 # systemd mounts /dev/pts, but the host has no device that makes a terminal.
 on db1 ln -s pts/ptmx /dev/ptmx
 
@@ -50,4 +53,5 @@ on db1 timeout 300 script --quiet --return --command 'bash /readme.sh' /dev/null
     fail "a command has failed, or has not ended in time; the terminal ends with:"$'\n'"$(tail "$out/terminal.log")"
 
 same "the row in the restored cluster" "before the backup" "$(on db1 pgstead psql app-copy -- -qAtc 'SELECT written FROM kept')"
+same "the unit of Debian's Postgres" disabled "$(on db1 systemctl is-enabled postgresql || true)"
 step "passed"
