@@ -54,9 +54,9 @@ test-long: ## Run drivers, upgrades, the package, containers and long faults, as
 	@scripts/rotation/main.py named $(PARTS)
 
 .PHONY: test-all
-test-all: ## Run everything that has not passed on this commit yet, as root: a day; an interrupted run resumes
+test-all: ## Run everything that has not passed on this commit yet, as root: a day; it resumes (BUDGET_MINUTES and PARTS limit a run)
 	@scripts/setup.sh build postgres runner python
-	@scripts/rotation/main.py all
+	@scripts/rotation/main.py all $(if $(filter file,$(origin BUDGET_MINUTES)),,--minutes="$(BUDGET_MINUTES)") $(PARTS)
 
 .PHONY: evidence
 evidence: ## Write docs/reference/evidence.md from the history of `make test-all`: what passed, what failed and what did not run

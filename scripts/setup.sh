@@ -29,7 +29,7 @@
 #   ansible    ansible-core in target/, and what the hosts of its test need
 #   pgbackrest the program that backups are measured beside
 #   python     Python, for scripts/rotation
-# Alone, postgres-tier, wide-tier, slow-tier or long-tier stands for all the parts that this tier of the tests needs.
+# Alone, the name of a tier with "-tier", such as wide-tier, stands for all the parts that this tier of the tests needs.
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -54,9 +54,9 @@ has() { command -v "$1" >/dev/null 2>&1; }
 parts=("$@")
 case "${parts[*]-}" in
 "") parts=(build postgres test vm verify) ;;
-postgres-tier) parts=(build postgres test pinned) ;;
+postgres-tier | isolated-tier) parts=(build postgres test pinned) ;;
 wide-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images) ;;
-slow-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images vm) ;;
+slow-tier | microvm-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images vm) ;;
 long-tier) parts=(build postgres test pinned pinned-16 pinned-18 extensions patroni images vm seaweedfs azurite) ;;
 esac
 packages=() # Debian packages.

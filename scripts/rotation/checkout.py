@@ -25,8 +25,9 @@ def has_commit(name: str) -> bool:
     return bool(git("rev-parse", "--quiet", "--verify", name + "^{commit}"))
 
 
-def list_untracked() -> list[str]:
-    return [path for path in git("ls-files", "-z", "--others", "--exclude-standard").split("\0") if path]
+def list_untracked(*pathspec: str) -> list[str]:
+    listed = git("ls-files", "-z", "--others", "--exclude-standard", "--", *pathspec)
+    return [path for path in listed.split("\0") if path]
 
 
 def list_changed(commit: str) -> list[str]:
@@ -45,14 +46,14 @@ def list_overrides() -> dict[str, str]:
 
 
 def name_commit(circumstances: str = "") -> str:
-    """Uncommitted changes and `circumstances` are part of the name, so that their results never count for the commit.
+    """Names the last commit that changed more than documents, so that a run can resume after work on the manual.
 
-    The page of evidence is left out, so that a run can resume after `make evidence`.
+    Uncommitted changes and `circumstances` are part of the name, so that their results never count for the commit.
     """
-    untracked = "".join(path + git("hash-object", "--", path) for path in list_untracked())
-    changes = git("diff", "HEAD", "--", f":!{EVIDENCE}") + untracked + circumstances
+    untracked = "".join(path + git("hash-object", "--", path) for path in list_untracked(*EXCEPT_DOCUMENTS))
+    changes = git("diff", "HEAD", "--", *EXCEPT_DOCUMENTS) + untracked + circumstances
     suffix = "+" + hashlib.sha256(changes.encode()).hexdigest()[:6] if changes else ""
-    return (git("rev-parse", "--short=10", "HEAD") or "no-commit") + suffix
+    return (git("log", "-1", "--abbrev=10", "--format=%h", "--", *EXCEPT_DOCUMENTS) or "no-commit") + suffix
 
 
 def find_changes(last_run: str) -> list[str]:

@@ -8,7 +8,7 @@ from parts import Part, words_of
 # The runner gets about this much work at once. Less leaves processors idle, and more overruns a budget further.
 BATCH_S = 420.0
 # How many tests of a tier run side by side on two processors. The other parts run alone.
-SIDE_BY_SIDE = {"postgres": 4, "wide": 2}
+SIDE_BY_SIDE = {"postgres": 4, "wide": 2, "long": 2, "isolated": 1}
 
 
 def oldest_first(parts: list[Part], history: History, seed: int) -> list[Part]:

@@ -31,7 +31,8 @@ OTHER_SYSTEMS = {
     "postgres-17": "these deployments on Postgres 17",
     "upgrade": "upgrades from the earlier releases of pgstead",
     "try-package": "the Debian package in containers with Debian 12 and systemd",
-    "try-debian": "the demo, `make test` and the installation in minimal roots of Debian 12 and 13",
+    "try-debian-12": "the demo, `make test` and the installation in a minimal root of Debian 12",
+    "try-debian-13": "the same in a minimal root of Debian 13",
     "vm": "real LVM in a virtual machine",
     "vm-arm64": "the build for arm64 in a virtual machine",
 }
@@ -116,8 +117,8 @@ class Page:
             "# Evidence",
             self.verdict(),
             "`make evidence` wrote this page from the history of the tests. Do not edit it.\n"
-            "It describes that one commit. [A release](../../CONTRIBUTING.md#making-a-release) differs from the tested "
-            "commit only in its documents.",
+            "It describes that commit, and the later ones that change only documents. "
+            "[A release](../../CONTRIBUTING.md#making-a-release) is one of them.",
             "## Results",
             "A *tier* is [a group of tests](../../ARCHITECTURE.md#tests). A *part* is one test of a tier, or one whole "
             "command. The table counts parts.",

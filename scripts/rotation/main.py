@@ -15,7 +15,7 @@ from pathlib import Path
 
 from checkout import find_changes, list_overrides, name_commit, watch_for_edits
 from history import History, find_history, lock
-from parts import ALWAYS, LONG, Part, list_all
+from parts import ALWAYS, LONG, LONG_TIERS, Part, list_all
 from run import Run, say
 
 
@@ -55,7 +55,9 @@ def parse_arguments() -> argparse.Namespace:
     modes = parser.add_subparsers(dest="mode", required=True)
     some = modes.add_parser("some", help="run what failed, what is near the changes, and what passed longest ago")
     some.add_argument("--minutes", type=parse_minutes, required=True, help="begin nothing that would end later")
-    modes.add_parser("all", help="run everything that has not passed on this commit")
+    rest = modes.add_parser("all", help="run everything that has not passed on this commit")
+    rest.add_argument("--minutes", type=parse_minutes, default=math.inf, help="begin nothing that would end later")
+    rest.add_argument("groups", nargs="*", help="names from the table; without any, all")
     named = modes.add_parser("named", help="run some tiers or commands")
     named.add_argument("groups", nargs="*", help="names from the table; without any, the long ones")
     return parser.parse_args()
@@ -65,7 +67,7 @@ def main() -> int:
     asked, begun_s = parse_arguments(), time.monotonic()
     os.chdir(Path(__file__).resolve().parents[2])
     # Otherwise the variables of the calling make, such as PARTS, would reach the targets that are run from here.
-    for name in ("MAKEFLAGS", "MAKELEVEL", "PARTS", "ONLY"):
+    for name in ("MAKEFLAGS", "MAKELEVEL", "PARTS", "ONLY", "BUDGET_MINUTES"):
         os.environ.pop(name, None)
     path = find_history()
     lock(path)
@@ -79,13 +81,16 @@ def main() -> int:
         history.commit = run.commit
         history.save()
     elif asked.mode == "all":
-        run.work_through([it for it in parts if not history.has_passed_on(it, run.commit)], "not passed on this commit")
+        chosen = select(parts, asked.groups) if asked.groups else parts
+        run.resume(chosen, asked.minutes * 60 - (time.monotonic() - begun_s))
     else:
-        run.work_through(select(parts, asked.groups or ["long", *(part.name for part in LONG)]), "named")
+        run.work_through(select(parts, asked.groups or [*LONG_TIERS, *(part.name for part in LONG)]), "named")
     print(f"\n{history.render(parts, run.commit)}\n")
     for name in run.failed:
         say(f"FAILED: {name}")
     say(f"{len(run.done)} parts were run, {len(run.failed)} failed")
+    if asked.mode == "all" and (left := sum(not history.has_passed_on(part, run.commit) for part in parts)):
+        say(f"{left} parts have not passed on this commit yet; `make test-all` goes on with them")
     for line in sorted(run.closing_lines, key=lambda line: "failed" in line):
         print(line)
     return 1 if run.failed else 0

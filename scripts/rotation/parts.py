@@ -6,7 +6,10 @@ import subprocess
 from dataclasses import dataclass
 
 # The expected seconds of a test that has never run on this machine.
-TIER_TEST_S = {"postgres": 10.0, "wide": 60.0, "slow": 600.0, "long": 600.0}
+TIER_TEST_S = {"postgres": 10.0, "wide": 60.0, "slow": 600.0, "long": 200.0, "isolated": 30.0, "microvm": 600.0}
+# These tiers repeat tests of the others, with every member in a container or a microVM.
+REPEATING_TIERS = ["isolated", "microvm"]
+LONG_TIERS = ["long", *REPEATING_TIERS]
 
 
 @dataclass(frozen=True)
@@ -28,6 +31,12 @@ class Part:
     @property
     def group(self) -> str:
         return self.tier or self.name
+
+    @property
+    def test(self) -> tuple[str, str]:
+        """A test's program and its name, as the runner knows them."""
+        program, name, *_ = self.name.split(" ")
+        return program, name
 
     @property
     def words(self) -> set[str]:
@@ -90,15 +99,14 @@ ROTATING = [
 ]
 LONG = [
     Part("alerts", 60, command="scripts/test-alerts.sh", is_in_ci=False),
-    Part("isolated", 3600, command="scripts/setup.sh postgres-tier && scripts/test.sh isolated", is_in_ci=False),
-    Part("microvm", 14400, command="scripts/setup.sh slow-tier && scripts/test.sh microvm", is_in_ci=False),
     *(make(target, 20) for target in ["drivers", "switchovers", "upgrade", "try-package", "try-ansible", "try-readme"]),
     *(make(target, 20) for target in ["try-reboot", "docker", "try-ci", "faults"]),
     make("suites", 60, quoted=r"[a-z-]+, [a-z-]+: \d+ (of|switchovers,) |\d+ differences have "),
     simulation("sim", "SEEDS=2000"),
     simulation("sim-combined", "KIND=--combined SEEDS=1000"),
     make("vm-arm64", 60),
-    make("try-debian", 150),
+    Part("try-debian-12", 4500, command="make try-debian SUITES=bookworm", is_in_ci=False),
+    Part("try-debian-13", 4500, command="make try-debian SUITES=trixie", is_in_ci=False),
     Part("vm", 7200, command="make vm BODIES=all", is_in_ci=False),
 ]
 
@@ -106,8 +114,9 @@ LONG = [
 def list_tests(tier: str) -> list[Part]:
     """Asks the runner, so that a new test needs no entry anywhere."""
     listed = subprocess.run(["scripts/test.sh", "--list", tier], stdout=subprocess.PIPE, check=True).stdout
+    suffix = f" ({tier})" if tier in REPEATING_TIERS else ""
     return [
-        Part(f"{program} {name}", TIER_TEST_S[tier], tier=tier, is_in_ci=tier != "long")
+        Part(f"{program} {name}{suffix}", TIER_TEST_S[tier], tier=tier, is_in_ci=tier not in LONG_TIERS)
         for program, suite in json.loads(listed)["rust-suites"].items()
         for name, test in suite["testcases"].items()
         if test["filter-match"]["status"] == "matches"

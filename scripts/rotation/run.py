@@ -12,20 +12,20 @@ from xml.etree import ElementTree
 
 from choice import near, next_batch, oldest_first
 from history import History
-from parts import Part
+from parts import ALWAYS, Part
 
 
 def say(text: str) -> None:
     print(f"rotation: {text}", flush=True)
 
 
-def read_report(path: Path) -> dict[str, float | None]:
+def read_report(path: Path) -> dict[tuple[str, str], float | None]:
     """The seconds of each test that has passed, and None for each that has failed."""
     if not path.exists():
         # Otherwise every test would count as failed, and later runs would repeat them all beyond their budget.
         raise SystemExit("rotation: the runner has ended without a report, see above; the batch is not in the history")
     return {
-        f"{case.attrib['classname']} {case.attrib['name']}": (
+        (case.attrib["classname"], case.attrib["name"]): (
             None if any(child.tag in ("failure", "error", "skipped") for child in case) else float(case.attrib["time"])
         )
         for case in ElementTree.parse(path).iter("testcase")
@@ -68,6 +68,13 @@ class Run:
         self.work_through(near(queue, changed_paths), "near the changes", (time.monotonic() + end_s) / 2)
         self.work_through(queue, "passed longest ago", end_s)
 
+    def resume(self, parts: list[Part], budget_s: float) -> None:
+        """What has passed longest ago is the most likely to fail. A fix needs a new commit, so it should come early."""
+        waiting = [part for part in parts if not self.history.has_passed_on(part, self.commit)]
+        queue = oldest_first(waiting, self.history, self.seed)
+        queue.sort(key=lambda part: (part not in ALWAYS, not self.history.has_failed(part)))
+        self.work_through(queue, "not passed on this commit", time.monotonic() + budget_s)
+
     def work_through(self, queue: list[Part], why: str, end_s: float = math.inf) -> None:
         while batch := next_batch([it for it in queue if it not in self.done], self.history, end_s - time.monotonic()):
             waiting = sum(part not in self.done for part in queue)
@@ -108,7 +115,7 @@ class Run:
                 self.failed.append(f"the setup of the tier {tier}")
         report = Path("target/nextest", tier, "junit.xml")
         report.unlink(missing_ok=True)
-        chosen = " | ".join("(binary_id(={}) & test(={}))".format(*part.name.split(" ")) for part in batch)
+        chosen = " | ".join("(binary_id(={}) & test(={}))".format(*part.test) for part in batch)
         with subprocess.Popen(["scripts/test.sh", tier, chosen], stdout=subprocess.PIPE) as runner:
             for line in (raw.decode(errors="replace") for raw in runner.stdout or []):
                 print(line, end="", flush=True)
@@ -116,7 +123,7 @@ class Run:
                     self.closing_lines.append(line.rstrip())
         outcomes, failures = read_report(report), len(self.failed)
         for part in batch:
-            self.note(part, outcomes.get(part.name), self.seed)
+            self.note(part, outcomes.get(part.test), self.seed)
         if runner.returncode != 0 and len(self.failed) == failures:
             # The script has found files that the tests left, and cannot know whose they are.
             for part in batch:

@@ -87,6 +87,14 @@ class Evidence(InRepository):
         self.assertIn("**Everything passed", self.page())
         self.assertIn("passed when they were repeated:\n\n- `broken`\n", self.page())
 
+    def test_a_run_resumes_after_a_commit_of_documents_and_after_no_other(self) -> None:
+        tested = self.run_parts([SOUND]).commit
+        commit({EVIDENCE: self.page(), "docs/watch/new.png": ""})
+        Path("draft.md").touch()
+        self.assertEqual(name_commit(), tested)
+        commit({"docs/openapi.json": "{}"})
+        self.assertEqual(name_commit(), git("rev-parse", "--short=10", "HEAD"))
+
     def test_a_failure_after_a_pass_is_a_failure(self) -> None:
         self.run_parts([SOUND])
         self.run_parts([Part("sound", 1, command="false")])

@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import math
 import os
 import subprocess
 import sys
@@ -26,7 +27,7 @@ CRATE = {
         #[test] fn sound_too() {}
         #[test] fn broken() { assert!(std::path::Path::new("repaired").exists()) }
     """,
-    ".config/nextest.toml": '[profile.wide]\njunit.path = "junit.xml"\n',
+    ".config/nextest.toml": '[profile.default]\njunit.path = "junit.xml"\n[profile.wide]\n[profile.microvm]\n',
     "scripts/setup.sh": "#!/bin/sh\n",
     "scripts/test.sh": f"""#!/bin/sh
         export PATH="{CHECKOUT}/target/runner/bin:$PATH"
@@ -113,6 +114,16 @@ class Commands(InFolder):
         self.assertFalse(history.has_passed_on(parts[0], "two"))
         self.assertRegex(history.render(parts, "one"), r"first +1 +0 +0 +1 .* UTC on one\nsecond +1 +0 +1 +0  never")
 
+    def test_a_whole_run_begins_with_failures_and_goes_on_with_what_did_not_fit(self):
+        def part(name, seconds):
+            return Part(name, seconds, command=f"echo {name} >>ran")
+
+        parts, history = [part("old", 1), part("large", 70), part("new", 1), part("failed", 1)], self.history()
+        history.entries = {"old": Entry(100, "zero"), "failed": Entry(200, "zero", failed_with_seed=1)}
+        Run(history, "one", 1).resume(parts, 60)
+        Run(self.history(), "one", 2).resume(parts, 100)
+        self.assertEqual(Path("ran").read_text().split(), ["failed", "new", "old", "large"])
+
     def test_a_damaged_history_is_refused_by_name(self):
         for text in ("", "[]", '{"commit": "", "parts": {"a": {"unknown": 1}}}'):
             Path("history.json").write_text(text)
@@ -171,11 +182,24 @@ class Tests(InFolder):
             self.choose([wide("a::0")], 600)
         self.assertEqual(self.history().entries, {})
 
-    def test_only_the_failed_test_of_a_batch_stays_and_leftovers_fail_a_batch(self):
+    def write_crate(self):
         for name, text in CRATE.items():
             Path(name).parent.mkdir(exist_ok=True)
             Path(name).write_text(text)
             os.chmod(name, 0o755)
+
+    def test_a_test_that_two_tiers_run_has_a_result_in_each(self):
+        self.write_crate()
+        plain, repeated = list_tests("wide"), list_tests("microvm")
+        self.assertEqual(self.choose(plain + repeated, 600).done, set(plain))
+        Path("repaired").touch()
+        Run(self.history(), "one", 1).resume(repeated, math.inf)
+        passes = {part.name: self.history().has_passed_on(part, "one") for part in plain + repeated}
+        self.assertEqual([name for name, has_passed in passes.items() if not has_passed], ["small broken"])
+        self.assertTrue(passes["small broken (microvm)"])
+
+    def test_only_the_failed_test_of_a_batch_stays_and_leftovers_fail_a_batch(self):
+        self.write_crate()
         parts = list_tests("wide")
         run = self.choose(parts, 600)
         self.assertEqual((len(run.done), run.failed), (3, ["small broken"]))
