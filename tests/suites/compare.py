@@ -92,9 +92,9 @@ def as_superuser(cluster, statements):
 
 
 def read_explained():
-    """The patterns of `differences.txt`: one for the suite, one for the mode, and one for the test."""
+    """The patterns of `differences.txt`: for the suite, the mode, the test, and optionally the failure's text."""
     lines = Path(__file__).with_name("differences.txt").read_text().splitlines()
-    return [line.split(maxsplit=2) for line in lines if line and not line.startswith("#")]
+    return [line.split(maxsplit=3) for line in lines if line and not line.startswith("#")]
 
 
 def describe(direct, other):
@@ -114,7 +114,8 @@ def judge(suite, mode, direct, outcomes, kept):
             continue
         differing += 1
         kept.write(f"=== {name}\n{describe(expected, got)}\n")
-        if not any(all(map(fnmatch.fnmatchcase, (suite, mode, name), patterns)) for patterns in read_explained()):
+        facts = (suite, mode, name, got.detail)
+        if not any(all(map(fnmatch.fnmatchcase, facts, patterns)) for patterns in read_explained()):
             unexplained.append(name)
     return differing, unexplained
 
