@@ -22,6 +22,8 @@ if [ "${1-}" = arm64 ] && [ "$(uname -m)" != aarch64 ]; then
 fi
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 export PATH=$PATH:$cargo_home/bin
+# CI compiles through clippy. A package that is tested must be the one that `make release` builds.
+unset RUSTC_WORKSPACE_WRAPPER
 
 # Panic messages hold the paths of source files. With these names in their place, the binary is the same wherever it is built.
 # Cargo gives the workspace's own files by relative paths.

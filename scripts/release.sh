@@ -7,7 +7,7 @@ fail() { echo "release: $*" >&2 && exit 1; }
 sign() { gpg --local-user "$SIGNING_KEY" --armor --detach-sign; }
 
 # A release depends on the commit and on the machine's tools. These variables would change the binary or the packages.
-unset PGSTEAD_BIN COMPRESSION_LEVEL SOURCE_DATE_EPOCH DEBEMAIL DEBFULLNAME RUSTFLAGS RUSTC_WORKSPACE_WRAPPER CC CFLAGS TAR_OPTIONS GZIP \
+unset PGSTEAD_BIN COMPRESSION_LEVEL SOURCE_DATE_EPOCH DEBEMAIL DEBFULLNAME RUSTFLAGS CC CFLAGS TAR_OPTIONS GZIP \
     CARGO_INCREMENTAL "${!CARGO_PROFILE_@}" "${!DPKG_DEB_@}"
 export LC_ALL=C.UTF-8 TZ=UTC PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
 
