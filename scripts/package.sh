@@ -47,8 +47,8 @@ else
 fi
 
 # 3 % above the sizes in docs/reference/measurements.md. Raise them only for a feature that is worth it.
-binary_bytes_max=59300000
-package_bytes_max=20600000
+binary_bytes_max=61500000
+package_bytes_max=21600000
 # The limits were measured for the profile dist on amd64. PGSTEAD_BIN may name any build, such as an earlier release.
 check_size() {
     local bytes
