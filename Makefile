@@ -82,7 +82,7 @@ sim: ## Simulate SEEDS courses of faults from seed START on (KIND=--combined pic
 	@cargo run --quiet --release $(LOCKED) -p pgstead-sim --bin sim -- $(KIND) --seeds $(SEEDS) --start $(START) $(if $(VERBOSE),--verbose)
 
 .PHONY: faults
-faults: ## Run the tests with real faults in their long form, as root: some half an hour
+faults: ## Run the tests with real faults in their long form, as root: about 45 minutes
 	@scripts/setup.sh build postgres test pinned-16 pinned-18
 	@scripts/faults.sh $(LOCKED)
 

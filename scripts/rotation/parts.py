@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 # The expected seconds of a test that has never run on this machine.
 TIER_TEST_S = {"postgres": 10.0, "wide": 60.0, "slow": 600.0, "long": 200.0, "isolated": 30.0, "microvm": 600.0}
+# The tests that take many times as long as the others of their tier, by the beginning of their own names.
+LONGEST_TEST_S = {"two_thousand_wakes": 7200.0, "twenty_thousand_tables": 900.0}
 # These tiers repeat tests of the others, with every member in a container or a microVM.
 REPEATING_TIERS = ["isolated", "microvm"]
 LONG_TIERS = ["long", *REPEATING_TIERS]
@@ -100,8 +102,9 @@ ROTATING = [
 LONG = [
     Part("alerts", 60, command="scripts/test-alerts.sh", is_in_ci=False),
     *(make(target, 20) for target in ["drivers", "switchovers", "upgrade", "try-package", "try-ansible", "try-readme"]),
-    *(make(target, 20) for target in ["try-reboot", "docker", "try-ci", "faults"]),
-    make("suites", 60, quoted=r"[a-z-]+, [a-z-]+: \d+ (of|switchovers,) |\d+ differences have "),
+    *(make(target, 20) for target in ["try-reboot", "docker", "try-ci"]),
+    make("faults", 45),
+    make("suites", 75, quoted=r"[a-z-]+, [a-z-]+: \d+ (of|switchovers,) |\d+ differences have "),
     simulation("sim", "SEEDS=2000"),
     simulation("sim-combined", "KIND=--combined SEEDS=1000"),
     make("vm-arm64", 60),
@@ -111,12 +114,16 @@ LONG = [
 ]
 
 
+def guess_test_s(tier: str, name: str) -> float:
+    return next((time_s for start, time_s in LONGEST_TEST_S.items() if f"::{start}" in name), TIER_TEST_S[tier])
+
+
 def list_tests(tier: str) -> list[Part]:
     """Asks the runner, so that a new test needs no entry anywhere."""
     listed = subprocess.run(["scripts/test.sh", "--list", tier], stdout=subprocess.PIPE, check=True).stdout
     suffix = f" ({tier})" if tier in REPEATING_TIERS else ""
     return [
-        Part(f"{program} {name}{suffix}", TIER_TEST_S[tier], tier=tier, is_in_ci=tier not in LONG_TIERS)
+        Part(f"{program} {name}{suffix}", guess_test_s(tier, name), tier=tier, is_in_ci=tier not in LONG_TIERS)
         for program, suite in json.loads(listed)["rust-suites"].items()
         for name, test in suite["testcases"].items()
         if test["filter-match"]["status"] == "matches"
