@@ -5,6 +5,8 @@ export PGSTEAD_PROFILE=/tmp/admin.json
 export DM_DISABLE_UDEV=1
 disks=([1]=/dev/vdc [2]=/dev/vdd [3]=/dev/vde)
 acked=/tmp/acked
+# The writer starts in the background, and its first reader may be quicker.
+touch "$acked"
 
 ip link add br0 type bridge
 ip addr add 10.77.0.254/24 dev br0
