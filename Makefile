@@ -59,7 +59,7 @@ test-all: ## Run everything that has not passed on this commit yet, as root: a d
 	@scripts/rotation/main.py all $(if $(filter file,$(origin BUDGET_MINUTES)),,--minutes="$(BUDGET_MINUTES)") $(PARTS)
 
 .PHONY: evidence
-evidence: ## Write docs/reference/evidence.md from the history of `make test-all`: what passed, what failed and what did not run
+evidence: ## Write docs/reference/evidence.md and tests/results.jsonl from the history of `make test-all`: what passed, what failed and what did not run
 	@scripts/setup.sh python
 	@scripts/rotation/evidence.py
 

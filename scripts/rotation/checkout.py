@@ -7,8 +7,9 @@ import subprocess
 from collections.abc import Callable
 
 EVIDENCE = "docs/reference/evidence.md"
-# As a pathspec of git. docs/openapi.json is compiled into the binary, so only Markdown and pictures are documents.
-EXCEPT_DOCUMENTS = (":!*.md", ":!docs/*.png")
+RESULTS = "tests/results.jsonl"
+# As a pathspec of git. docs/openapi.json is compiled into the binary, so it is no document.
+EXCEPT_DOCUMENTS = (":!*.md", ":!docs/*.png", f":!{RESULTS}")
 # These variables select other binaries, fewer tests or smaller tests than the commit itself does.
 OVERRIDES = re.compile(
     r"PGSTEAD_(BIN|DEB|BLESS|RELEASE|SCENARIO|TABLES|NEWER_POSTGRES|ADOPT_\w+|TEST_(?!HISTORY$)\w+)"

@@ -1,7 +1,8 @@
 #!/usr/bin/env -S python3 -B
 """Writes docs/reference/evidence.md from the history of the tests, for the commit of the last run.
 
-Every result and figure on the page comes from the history. A pass on any other commit counts as "not run".
+Every result and figure on the page comes from the history, or from the results that other machines have committed.
+A pass on any other commit counts as "not run".
 """
 
 import os
@@ -10,9 +11,10 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from checkout import EVIDENCE
+from checkout import EVIDENCE, RESULTS
 from history import Entry, History, find_history
 from parts import TIER_TEST_S
+from shared_results import adopt_results, write_results
 
 PASSED, FAILED, NOT_RUN = "passed", "failed", "not run"
 # scripts/rotation/releasable.py looks for this line.
@@ -97,7 +99,7 @@ class Page:
             times_s = sorted(entry.passed_at_s for entry in self.passes.values() if entry.system == system)
             dates = [time.strftime("%Y-%m-%d %H:%M", time.gmtime(times_s[at])) for at in (0, -1)]
             rows.append([system, str(len(times_s)), *dates])
-        return table(["machine", "parts passed", "first pass (UTC)", "last pass (UTC)"], rows)
+        return table(["system", "parts passed", "first pass (UTC)", "last pass (UTC)"], rows)
 
     def name_parts(self, heading: str, names: list[str]) -> str:
         if not names:
@@ -145,7 +147,7 @@ class Page:
             self.quote("suites"),
             "## Systems",
             self.machines(),
-            "These parts bring other systems or versions to the same machine:",
+            "A row may stand for several machines. These parts bring other systems or versions to such a machine:",
             self.describe(OTHER_SYSTEMS),
             "## What did not run",
             self.name_parts("Parts of `make test-all` that did not run", not_run),
@@ -162,6 +164,8 @@ def write_page(history: History) -> str:
             f"evidence: the last run was on {history.planned_on}, expected a plain commit. It had uncommitted changes, "
             "variables such as PGSTEAD_BIN, or no root. Run `make test-all` as root in a clean checkout"
         )
+    adopt_results(history)
+    write_results(history)
     page = Page(history)
     Path(EVIDENCE).write_text(page.render())
     return page.verdict().replace("**", "")
@@ -169,4 +173,4 @@ def write_page(history: History) -> str:
 
 if __name__ == "__main__":
     os.chdir(Path(__file__).resolve().parents[2])
-    print(f"evidence: wrote {EVIDENCE}. {write_page(History(find_history()))}")
+    print(f"evidence: wrote {EVIDENCE} and {RESULTS}. {write_page(History(find_history()))}")

@@ -17,6 +17,7 @@ from checkout import find_changes, list_overrides, name_commit, watch_for_edits
 from history import History, find_history, lock
 from parts import ALWAYS, LONG, LONG_TIERS, Part, list_all
 from run import Run, say
+from shared_results import adopt_results
 
 
 def select(parts: list[Part], groups: list[str]) -> list[Part]:
@@ -82,6 +83,8 @@ def main() -> int:
         history.save()
     elif asked.mode == "all":
         chosen = select(parts, asked.groups) if asked.groups else parts
+        adopt_results(history)
+        history.save()
         run.resume(chosen, asked.minutes * 60 - (time.monotonic() - begun_s))
     else:
         run.work_through(select(parts, asked.groups or [*LONG_TIERS, *(part.name for part in LONG)]), "named")

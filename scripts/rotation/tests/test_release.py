@@ -13,7 +13,7 @@ from unittest import mock
 CHECKOUT = Path(__file__).resolve().parents[3]
 sys.path[:0] = [str(CHECKOUT / "scripts/rotation"), str(CHECKOUT / "scripts")]
 
-from checkout import EVIDENCE, git, list_overrides, name_commit  # noqa: E402
+from checkout import EVIDENCE, RESULTS, git, list_overrides, name_commit  # noqa: E402
 from components import read_tree  # noqa: E402
 from evidence import OTHER_SYSTEMS, OUTSIDE_SOFTWARE, write_page  # noqa: E402
 from history import History  # noqa: E402
@@ -21,6 +21,7 @@ from main import begin_run  # noqa: E402
 from parts import ALWAYS, LONG, ROTATING, Part  # noqa: E402
 from releasable import check_all  # noqa: E402
 from run import Run, run_and_read  # noqa: E402
+from shared_results import adopt_results  # noqa: E402
 
 COMMANDS = {part.name: part for part in [*ALWAYS, *ROTATING, *LONG]}
 SOUND, BROKEN = Part("sound", 1, command="true"), Part("broken", 1, command="test -e target/repaired")
@@ -45,10 +46,11 @@ class InRepository(unittest.TestCase):
         git("config", "user.name", "test")
         git("config", "user.email", "test@localhost")
         manifest = '[workspace.package]\nversion = "1.2.0"\n'
-        commit({"Cargo.toml": manifest, ".gitignore": "/target\n*.swp\n", "lib.rs": "", EVIDENCE: "# Evidence\n"})
+        commit({"Cargo.toml": manifest, ".gitignore": "/target\n*.swp\n", "lib.rs": "", EVIDENCE: "", RESULTS: ""})
+        self.machine = "first"
 
     def history(self) -> History:
-        return History(Path("target/history.json"))
+        return History(Path(f"target/{self.machine}.json"))
 
     def run_parts(self, parts: list[Part], left_out: list[Part] | None = None) -> Run:
         run = begin_run(self.history())
@@ -150,6 +152,53 @@ class Evidence(InRepository):
         os.mkfifo("fifo")
         self.assertEqual(run_and_read(["sh", "-c", "cat fifo & echo last; exit 3"], {**os.environ}), (3, "last\n"))
         Path("fifo").write_text("")
+
+
+class SeveralMachines(InRepository):
+    def sitting(self, machine: str, parts: list[Part]) -> set[str]:
+        """Runs `make test-all` and `make evidence`, and commits. Returns the parts that ran."""
+        self.machine = machine
+        run = begin_run(self.history())
+        run.history.note_plan([SOUND, BROKEN], run.commit)
+        adopt_results(run.history)
+        run.history.save()
+        run.resume(parts, 60)
+        commit({EVIDENCE: self.page(), "sitting.md": machine + str(run.seed)})
+        return {part.name for part in run.done}
+
+    def test_another_machine_goes_on_and_its_page_can_be_released(self) -> None:
+        self.assertEqual(self.sitting("first", [SOUND, BROKEN]), {"sound", "broken"})
+        Path("target/repaired").touch()
+        self.assertEqual(self.sitting("second", [SOUND, BROKEN]), {"broken"})
+        self.assertEqual(self.sitting("first", [SOUND, BROKEN]), set())
+        self.assertIn("passed when they were repeated:\n\n- `broken`\n", self.page())
+        git("tag", "v1.2.0")
+        self.assertEqual(check_all(), "1.2.0 " + git("rev-parse", "HEAD"))
+
+    def test_results_for_other_code_are_neither_taken_nor_kept(self) -> None:
+        self.sitting("first", [SOUND, BROKEN])
+        commit({"lib.rs": "new"})
+        self.assertEqual(self.sitting("second", [SOUND]), {"sound"})
+        self.assertIn("1 passed, 0 failed, and 1 did not run", self.page())
+        self.assertNotIn("broken", Path(RESULTS).read_text())
+
+    def test_a_pass_does_not_hide_a_failure_of_the_other_machine(self) -> None:
+        self.sitting("first", [SOUND])
+        self.sitting("second", [])
+        self.run_parts([Part("sound", 1, command="false")], [BROKEN])
+        commit({EVIDENCE: self.page()})
+        self.machine = "first"
+        self.assertIn("Parts that failed:\n\n- `sound`\n", self.page())
+        self.machine = "third"
+        self.run_parts([SOUND], [BROKEN])
+        self.assertIn("passed when they were repeated:\n\n- `sound`\n", self.page())
+
+    def test_a_conflict_of_git_in_the_results_is_refused(self) -> None:
+        self.run_parts([SOUND])
+        Path(RESULTS).write_text("<<<<<<< HEAD\n")
+        with self.assertRaisesRegex(SystemExit, "results.jsonl is not as `make evidence` writes it"):
+            self.page()
+        self.assertEqual(Path(EVIDENCE).read_text(), "")
 
 
 class Refusals(InRepository):
