@@ -5,6 +5,7 @@ mod find_archives;
 mod from_snapshot;
 mod keeping;
 mod last_wal;
+mod leader_jobs;
 mod list_clusters;
 mod losses;
 mod removals;
@@ -17,7 +18,7 @@ mod table_recovery;
 
 use super::node_backend::NodeBackend;
 use crate::backups::detached_threads::{blocking, open_in_time};
-use crate::backups::jobs::{ANSWER_AFTER, JobState};
+use crate::backups::jobs::JobState;
 use crate::backups::peer_requests::Call;
 use crate::backups::status::archive_view;
 use api_errors::refused;
@@ -136,28 +137,7 @@ impl BackupService for NodeBackend {
         id: BackupId,
         job: JobAsked,
     ) -> Result<JobView, Rejected> {
-        let (progress, result) =
-            match self.backups.nodes.ask_leader(cluster, &Call::Job { cluster, repository, id, job }).await {
-                Ok(JobState::Running(done)) => (done.to_string(), None),
-                Ok(JobState::Ended(archive)) => ("done".to_string(), Some(archive)),
-                // A change of leader stops the members under the job, which then starts again on the next leader.
-                Ok(JobState::Failed(why))
-                    if self.cluster(cluster).is_ok_and(|held| {
-                        held.check_active().is_ok() && (held.switchover.is_some() || !held.has_stable_roles())
-                    }) =>
-                {
-                    tokio::time::sleep(ANSWER_AFTER).await;
-                    (format!("waiting for the next leader: {why}"), None)
-                }
-                Ok(JobState::Failed(why)) => return Err(refused(why)),
-                // The leader is unreachable, so report the backup or verification as waiting. The client's next poll starts it again on the
-                // next leader.
-                Err(why) => {
-                    tokio::time::sleep(ANSWER_AFTER).await;
-                    (format!("waiting for the leader: {why:#}"), None)
-                }
-            };
-        Ok(JobView { id, progress, result })
+        leader_jobs::follow(&self.backups.nodes, cluster, repository, id, job).await
     }
 
     async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected> {

@@ -4,7 +4,9 @@ use super::s3_server::{refuse_reads, start_s3};
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_api::backups::{RestoreBody, TakeBackup};
+use pgstead_api::view::Phase;
 use pgstead_cluster_tests::check;
+use pgstead_types::BackupId;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_die_during_backups_and_a_daemon_during_the_restore_and_no_row_is_lost() -> anyhow::Result<()> {
@@ -152,5 +154,43 @@ async fn a_backup_that_meets_a_switchover_goes_on_and_a_waiting_switchover_can_b
     };
     tokio::try_join!(backups, switchover)?;
     ensure!(bed.leader_node("app").await? != leader);
+    bed.restores("", "1").await
+}
+
+/// The answer of a frozen leader arrives after the failover has ended. A switchover can be as quick, but not reliably.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_goes_on_if_the_former_leader_reports_its_failure_late() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(3, "", "").await?;
+    let controller = bed.client()?.nodes().await?.into_iter().find(|node| node.controller).context("no controller")?;
+    let controller = bed.nodes().iter().find(|node| node.name == controller.name).context("it is one of ours")?.number;
+    let (client, leader) = (bed.client_of(controller)?, bed.others(controller)[0]);
+    bed.lead_from(leader).await?;
+    bed.insert(1).await?;
+    bed.wait_protected("app").await?;
+    let former = bed.member_on("app", leader).await?.id;
+
+    let asked = TakeBackup { id: Some(BackupId::from_u128(7)), ..TakeBackup::default() };
+    let backup = async || {
+        while client.take_backup("app", &asked).await?.result.is_none() {}
+        anyhow::Ok(())
+    };
+    let (near, away) = (bed.folder().join("near"), bed.folder().join("away"));
+    std::fs::rename(&near, &away)?;
+    ensure!(backup().await.is_err(), "a failure under the same leader must end the backup");
+    std::fs::rename(&away, &near)?;
+
+    // The leader's node still has the failed job, and will answer with it.
+    bed.freeze_node(leader);
+    let failover = async {
+        let has_left = async || {
+            let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+            let is_elsewhere = view.leader.is_some_and(|new| new.id != former);
+            if is_elsewhere && view.phase == Phase::Confirmed { Ok(()) } else { Err(view.why) }
+        };
+        bed.wait_for("another member leads", LATER, has_left).await?;
+        bed.thaw_node(leader);
+        Ok(())
+    };
+    tokio::try_join!(backup(), failover)?;
     bed.restores("", "1").await
 }
