@@ -45,6 +45,9 @@ scripts/setup.sh build postgres
 [ -n "${PGSTEAD_BIN-}" ] || cargo build "$@" --workspace --bin pgstead --bin with-cluster --example features-of-tests
 
 # Some tests name hosts that do not exist. In the namespace, only loopback is reachable.
+# A test of asyncpg expects an error before it has sent 4 MB, and the driver reads only when a write would block.
+# With Linux's send buffer of up to 4 MB, that test fails by chance, also on a direct connection.
+# A small buffer needs small packets: with loopback's 64 kB, each one would wait for a delayed ACK.
 export PGSTEAD_TEST_ROTATE_BACKENDS=1 PGSTEAD_TEST_MAJOR=15
-exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh \
+exec unshare --net sh -c 'ip link set lo mtu 1500 up && echo 4096 16384 65536 >/proc/sys/net/ipv4/tcp_wmem && exec "$@"' sh \
     target/debug/with-cluster "$here/python/bin/python" -B -u "$PWD/tests/suites/compare.py" "$here"
