@@ -292,7 +292,8 @@ impl Catalog {
     fn signs_of_life(&self) -> impl Iterator<Item = Alive> {
         let names = self.objects.range("alive/".to_string().."alive0".to_string());
         let signs = names.filter_map(|(name, _)| Alive::parse(name));
-        signs.filter(|alive| self.chain.at(alive.end.lsn).0 == alive.end.timeline)
+        let parts: BTreeMap<_, _> = self.chain.parts().collect();
+        signs.filter(move |alive| parts.get(&alive.end.timeline).is_some_and(|part| part.contains(&alive.end.lsn)))
     }
 
     pub(crate) fn alive(&self) -> Option<Alive> {

@@ -1,9 +1,11 @@
 //! Where restores stop, across failovers, gaps and wrong clocks.
 
 use super::world::*;
+use crate::wal::piece::Alive;
 use crate::wal::records::Records;
-use pgstead_types::Lsn;
 use pgstead_types::backups::Target;
+use pgstead_types::{Lsn, Position, Tick, Timeline};
+use std::time::Duration;
 
 #[test]
 fn every_commit_of_a_random_history_is_reached_by_its_time_its_position_and_its_id() {
@@ -67,6 +69,25 @@ fn a_deposed_leader_that_wakes_changes_no_restore() {
     old.note_alive(world.pass(HOUR_S)).unwrap();
     assert_eq!(world.stop(Target::Latest), world.end());
     assert!(world.refusal(Target::Time(world.now)).contains("cannot be restored"));
+}
+
+/// Each wake of a sleeping cluster adds a timeline. A walk through all of them for each sign would take 5 billion steps here.
+#[test]
+fn the_last_sign_of_life_is_found_quickly_among_many_timelines() {
+    let mut world = World::new();
+    let mut end = world.backup().unwrap().end;
+    let mut catalog = world.catalog();
+    let sign = |end| Alive { end, at: world.now };
+    for _ in 0..100_000 {
+        let (fork, behind) = (Position { lsn: Lsn(end.lsn.0 + 8), ..end }, Lsn(end.lsn.0 + 16));
+        catalog.chain.forks.push(fork);
+        end = Position { timeline: Timeline(end.timeline.0 + 1), lsn: behind };
+        catalog.objects.insert(sign(end).name(), 0);
+    }
+    catalog.chain.timeline = end.timeline;
+    let begun = Tick::now();
+    assert_eq!(catalog.alive(), Some(sign(end)));
+    assert!(Tick::now().since(begun) < Duration::from_secs(15));
 }
 
 #[test]
