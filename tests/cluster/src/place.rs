@@ -37,7 +37,7 @@ pub enum PlaceError {
     Io { path: PathBuf, source: io::Error },
 }
 
-/// A reserved directory and block of ports. Dropping it removes the directory, so the owner must stop its processes first.
+/// A reserved directory and block of ports. Dropping it unmounts and removes the directory, so the owner must stop its processes first.
 pub struct Place {
     pub folder: PathBuf,
     pub node_port: u16,
@@ -90,7 +90,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         if self.keep {
             eprintln!("kept as PGSTEAD_KEEP asks: {}", self.folder.display());
-        } else if fs::remove_dir_all(&self.folder).is_ok() {
+        } else if unmount_below(&self.folder).and_then(|()| fs::remove_dir_all(&self.folder)).is_ok() {
             let _ = self.lock.file.set_len(0);
         }
     }
@@ -215,6 +215,26 @@ fn are_free(nodes: usize, node_port: u16, cluster_ports: (u16, u16)) -> bool {
 mod tests {
     use super::*;
 
+    /// Mounts a file system with a file in it below the directory. Only root can do that.
+    fn mount_disk_if_root(folder: &Path) {
+        if geteuid().is_root() {
+            let disk = folder.join("disk");
+            fs::create_dir(&disk).unwrap();
+            let args = ["-t", "tmpfs", "-o", "size=1m", "pgstead-test", &disk.display().to_string()];
+            run_blocking(Path::new("mount"), &args).unwrap().output().unwrap();
+            fs::write(disk.join("old"), "").unwrap();
+        }
+    }
+
+    #[test]
+    fn a_dropped_place_unmounts_what_its_test_has_mounted() {
+        let place = Place::fresh(1).unwrap();
+        let folder = place.folder.clone();
+        mount_disk_if_root(&folder);
+        drop(place);
+        assert!(!folder.exists());
+    }
+
     #[test]
     fn two_places_share_nothing() {
         let (one, two) = (Place::fresh(3).unwrap(), Place::fresh(3).unwrap());
@@ -242,14 +262,7 @@ mod tests {
         let folder = somewhere.folder.join("killed");
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join("old"), "").unwrap();
-        // If the test runs as root, the simulated leftovers of a killed test also include a mounted file system with a file in it.
-        if geteuid().is_root() {
-            let disk = folder.join("disk");
-            fs::create_dir(&disk).unwrap();
-            let args = ["-t", "tmpfs", "-o", "size=1m", "pgstead-test", &disk.display().to_string()];
-            run_blocking(Path::new("mount"), &args).unwrap().output().unwrap();
-            fs::write(disk.join("old"), "").unwrap();
-        }
+        mount_disk_if_root(&folder);
         fs::write(folder.with_extension("lock"), folder.display().to_string()).unwrap();
         sweep(&folder.with_extension("lock"));
         assert!(!folder.exists() && !folder.with_extension("lock").exists());
