@@ -200,7 +200,7 @@ try-ci: ## Run the steps of the GitHub action, the GitLab template and ci/drill.
 
 BODIES ?=
 # As in tests/vm/src/bin/vm.rs.
-VM_RELEASE_SCRIPTS := three-nodes-on-lvm.sh mesh.sh power-cuts.sh demo.sh
+VM_RELEASE_SCRIPTS := three-nodes-on-lvm.sh mesh.sh power-cuts.sh demo.sh cpu-shares.sh
 .PHONY: vm
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)

@@ -44,15 +44,15 @@ load() {
     pgbench -n -c "$2" -t 1 -f /tmp/busy.sql "${uri[$1]}" >>/var/log/pgstead-clients.log 2>&1 &
     within 180 bash -c "grep -las ') DO' /dev/null \$(sed 's|.*|/proc/&/cmdline|' ${group[$1]}/sessions/cgroup.procs) | wc -l | grep -x $2"
 }
-# The CPU time of both clusters, and the time since the boot, in milliseconds.
+# The CPU time of both clusters, the time since the boot, and the idle time of all processors, in milliseconds.
 read_clocks() {
-    local of_small of_large uptime
+    local of_small of_large uptime idle
     read -r _ of_small <"${group[small]}/cpu.stat"
     read -r _ of_large <"${group[large]}/cpu.stat"
-    read -r uptime _ </proc/uptime
-    clocks=($((of_small / 1000)) $((of_large / 1000)) $((${uptime/./} * 10)))
+    read -r uptime idle </proc/uptime
+    clocks=($((of_small / 1000)) $((of_large / 1000)) $((${uptime/./} * 10)) $((10#${idle/./} * 10)))
 }
-# Sets the small cluster's CPU time in thousandths: of the host's, and of both clusters' together.
+# Sets the small cluster's CPU time in thousandths: of the host's, of both clusters' together, and of what no other process used.
 measure() {
     read_clocks
     local before=("${clocks[@]}")
@@ -61,6 +61,7 @@ measure() {
     local used=$((clocks[0] - before[0]))
     of_host=$((used * 1000 / (clocks[2] - before[2]) / $(nproc)))
     of_both=$((used * 1000 / (used + clocks[1] - before[1])))
+    of_free=$((used * 1000 / (used + clocks[3] - before[3])))
 }
 fraction() { printf '%d.%03d' $(($1 / 1000)) $(($1 % 1000)); }
 update() { timeout 120 pgstead cluster update "$@" >/dev/null || fail "cannot update $*"; }
@@ -68,9 +69,10 @@ has_weight() { within 60 bash -c "cat ${group[$1]}/cpu.weight; [ \$(cat ${group[
 
 load small 2
 measure
-say "a cluster alone gets $(fraction "$of_host") of the host"
-# The emulated daemon takes the rest.
-[ "$of_host" -ge 850 ] || fail "a cluster cannot use an idle host"
+say "a cluster alone gets $(fraction "$of_host") of the host, and $(fraction "$of_free") of the time that no other process used"
+# The emulated daemon and its checks of the idle cluster take 7 to 14 % of the host, so the first figure varies.
+[ "$of_free" -ge 980 ] || fail "a cluster cannot use an idle host"
+[ "$of_host" -ge 750 ] || fail "the daemon and its checks take more than a quarter of the host"
 
 load large 16
 has_weight small '-le 700'

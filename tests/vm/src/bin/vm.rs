@@ -23,7 +23,7 @@ const SCRIPTS: [(&str, usize, u64); 14] = [
     (POWER_CUTS, 3, 4),
     ("pool-repair.sh", 3, 6),
     ("io-limits.sh", 2, 8),
-    ("cpu-shares.sh", 1, 8),
+    (CPU_SHARES, 1, 8),
     ("disk-shares.sh", 2, 8),
     ("encrypted-pool.sh", 2, 6),
     ("wal-volume.sh", 2, 6),
@@ -36,8 +36,10 @@ const SCRIPTS: [(&str, usize, u64); 14] = [
 const POWER_CUTS: &str = "power-cuts.sh";
 const MESH: &str = "mesh.sh";
 const DEMO: &str = "demo.sh";
+const CPU_SHARES: &str = "cpu-shares.sh";
 /// These scripts run the release build. Three debug daemons fill two emulated processors, so that leases end without any fault.
-const WITH_RELEASE_BUILD: [&str; 4] = [FIRST, MESH, POWER_CUTS, DEMO];
+/// One debug daemon takes a tenth of them, which would distort the shares of clusters.
+const WITH_RELEASE_BUILD: [&str; 5] = [FIRST, MESH, POWER_CUTS, DEMO, CPU_SHARES];
 const UPGRADE: &str = "major-upgrade.sh";
 /// The files that only that script needs, each with its directory in the repository.
 const FOR_UPGRADE: [(&str, &str); 4] = [
