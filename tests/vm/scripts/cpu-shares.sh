@@ -71,8 +71,8 @@ load small 2
 measure
 say "a cluster alone gets $(fraction "$of_host") of the host, and $(fraction "$of_free") of the time that no other process used"
 # The emulated daemon and its checks of the idle cluster take 7 to 14 % of the host, so the first figure varies.
-[ "$of_free" -ge 980 ] || fail "a cluster cannot use an idle host"
-[ "$of_host" -ge 750 ] || fail "the daemon and its checks take more than a quarter of the host"
+[ "$of_free" -ge 980 ] || fail "a cluster cannot use an idle host; expected at least 0.980 of the time that no other process used"
+[ "$of_host" -ge 850 ] || fail "the daemon and its checks take too much of the host; expected at least 0.850 for the cluster"
 
 load large 16
 has_weight small '-le 700'
