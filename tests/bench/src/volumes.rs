@@ -33,6 +33,7 @@ pub fn main() -> anyhow::Result<()> {
         programs: &programs,
         run: &run,
         processors: 2,
+        clock: machine::Clock::Host,
         disks: 2,
         disk_bytes: 24 << 30,
         limit: LIMIT,

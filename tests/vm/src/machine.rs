@@ -60,6 +60,16 @@ impl Hardware {
     }
 }
 
+/// What moves the guest's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clock {
+    /// The host's time. The guest seems as slow as the emulation is, and slower still on a busy host.
+    Host,
+    /// Each instruction takes a nanosecond, and only idle time follows the host. So the guest's timeouts do not depend on the host's speed.
+    /// QEMU then runs all processors in one thread.
+    Instructions,
+}
+
 /// The configuration of one virtual machine.
 #[derive(Clone, Debug)]
 pub struct Boot<'a> {
@@ -70,6 +80,7 @@ pub struct Boot<'a> {
     pub run: &'a str,
     /// The number of virtual CPUs. With more than one, each is a fifth slower, but the guest's programs run in parallel.
     pub processors: u8,
+    pub clock: Clock,
     /// The number of empty disks, which the guest sees as `/dev/vdc`, `/dev/vdd` and so on.
     pub disks: usize,
     pub disk_bytes: u64,
@@ -90,7 +101,11 @@ pub fn run(boot: &Boot<'_>, mut on_line: impl FnMut(&str)) -> anyhow::Result<Ver
     let root = boot.hardware.root()?;
     let dir = TempDir::new().context("cannot make a folder for the machine")?;
     let payload = make_payload(dir.path(), boot)?;
-    let mut args = vec!["-M", board, "-accel", "tcg,thread=multi,tb-size=512", "-cpu", model, "-nodefaults"];
+    let mut args = match boot.clock {
+        Clock::Host => vec!["-accel", "tcg,thread=multi,tb-size=512"],
+        Clock::Instructions => vec!["-accel", "tcg,thread=single,tb-size=512", "-icount", "shift=0"],
+    };
+    args.extend(["-M", board, "-cpu", model, "-nodefaults"]);
     args.extend(["-no-user-config", "-nographic", "-no-reboot", "-serial", "stdio", "-append"]);
     let kernel = format!("console={console} {KERNEL}");
     args.push(&kernel);

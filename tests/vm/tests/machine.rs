@@ -10,6 +10,7 @@ fn run(programs: &[(&str, &Path)], run: &str, processors: u8) {
         programs,
         run,
         processors,
+        clock: machine::Clock::Host,
         disks: 2,
         disk_bytes: 8 << 30,
         limit: Duration::from_secs(1600),

@@ -3,7 +3,7 @@
 //! With `--arm64` before them, the scripts run on that processor, and `PGSTEAD_BIN` must name a build for it.
 
 use anyhow::{Context, ensure};
-use pgstead_vm::machine::{self, Boot, Hardware};
+use pgstead_vm::machine::{self, Boot, Clock, Hardware};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -54,6 +54,7 @@ struct Job {
     run: String,
     programs: Vec<(&'static str, PathBuf)>,
     processors: u8,
+    clock: Clock,
     disks: usize,
     gib: u64,
 }
@@ -94,6 +95,7 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
             run: format!("PGSTEAD_TEST_OWNER=105:105 exec /payload/vm-guest {bodies}"),
             programs: vec![("vm-guest", own.with_file_name("vm-guest"))],
             processors: 1,
+            clock: Clock::Host,
             disks: 2,
             gib: 8,
         }));
@@ -105,6 +107,8 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
     let for_upgrade = FOR_UPGRADE.map(|(name, directory)| (name, scripts.join("../../..").join(directory).join(name)));
     jobs.extend(SCRIPTS.into_iter().filter(|(script, ..)| wanted(script)).map(|(script, disks, gib)| {
+        // The demo's clients give up after 10 s. By the host's clock, an emulated switchover takes about that long.
+        let (processors, clock) = if script == DEMO { (1, Clock::Instructions) } else { (2, Clock::Host) };
         Job {
             run: format!("exec /payload/{script}"),
             programs: [
@@ -117,7 +121,8 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
             .into_iter()
             .chain(for_upgrade.iter().filter(|_| script == UPGRADE).cloned())
             .collect(),
-            processors: 2,
+            processors,
+            clock,
             disks,
             gib,
         }
@@ -138,6 +143,7 @@ fn boot(hardware: Hardware, job: &Job) -> anyhow::Result<()> {
         programs: &programs,
         run: &job.run,
         processors: job.processors,
+        clock: job.clock,
         disks: job.disks,
         disk_bytes: job.gib << 30,
         limit: Duration::from_secs(1800),
