@@ -65,8 +65,8 @@ impl Hardware {
 pub enum Clock {
     /// The host's time. The guest seems as slow as the emulation is, and slower still on a busy host.
     Host,
-    /// Each instruction takes a nanosecond, and only idle time follows the host. So the guest's timeouts do not depend on the host's speed.
-    /// QEMU then runs all processors in one thread.
+    /// Each instruction takes a nanosecond, so a slow host does not make the guest's computing seem slow. Idle time and waits for disks
+    /// still follow the host, and so does the limit of the whole run. QEMU then runs all processors in one thread.
     Instructions,
 }
 
