@@ -7,6 +7,7 @@ use pgstead_api::Code;
 use pgstead_api::client::ClientError;
 use pgstead_api::view::Phase;
 use pgstead_cluster_tests::{Testbed, until};
+use pgstead_types::{Epoch, Step};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -25,6 +26,8 @@ pub struct CrashingDaemons<'a> {
     points: Vec<String>,
     /// The exits of each node's daemon.
     deaths: BTreeMap<usize, usize>,
+    /// The last epoch whose sync set was seen to lack a lost leader. The set grows when that member returns.
+    growing_epoch: Option<Epoch>,
 }
 
 impl<'a> CrashingDaemons<'a> {
@@ -48,8 +51,9 @@ impl<'a> CrashingDaemons<'a> {
 
     /// Starts the daemons of `nodes` so that they abort at the steps of `operation`. Does not wait until the controller reaches them.
     pub fn begin_with(bed: &'a mut Bed, operation: Operation, nodes: &[usize]) -> anyhow::Result<Self> {
+        let points = points(operation);
         let mut daemons =
-            Self { bed, operation, nodes: Vec::new(), points: points(operation), deaths: BTreeMap::new() };
+            Self { bed, operation, nodes: Vec::new(), points, deaths: BTreeMap::new(), growing_epoch: None };
         nodes.iter().try_for_each(|number| daemons.add(*number))?;
         Ok(daemons)
     }
@@ -100,6 +104,9 @@ impl<'a> CrashingDaemons<'a> {
                 // An election after the old leader's return begins with a full sync set, which then needs no update.
                 Ok(()) if !missing.is_empty() && self.operation == Operation::Failover => {
                     let missed = format!("nobody died at {missing:?}");
+                    if self.is_update_due(&missing).await? {
+                        return Err(format!("{missed}; the leader has yet to load the grown sync set"));
+                    }
                     Err(format!("{missed}; another failover was made: {:?}", self.fail_over_again().await))
                 }
                 state => {
@@ -118,6 +125,15 @@ impl<'a> CrashingDaemons<'a> {
         let client = self.bed.client()?;
         let answers = async || client.clusters().await.map(|_| ()).map_err(|error| error.to_string());
         self.bed.wait_for("a node answers", SOON, answers).await
+    }
+
+    /// Whether the present leader will reach one of the `missing` kill points by itself. A cluster is healthy as soon as its grown sync
+    /// set is recorded. The leader loads the set afterwards, and a failover at once would prevent that each time on a slow machine.
+    async fn is_update_due(&self, missing: &[&String]) -> Result<bool, String> {
+        let client = self.bed.client().map_err(|error| error.to_string())?;
+        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+        let step = Step::UpdateSyncSet.to_string();
+        Ok(self.growing_epoch == Some(view.epoch) && missing.iter().any(|point| point.ends_with(&step)))
     }
 
     /// Kills the leader's node until another member leads. The node keeps its marker files.
@@ -190,7 +206,11 @@ impl<'a> CrashingDaemons<'a> {
             let leader = view.leader.as_ref().filter(|_| view.phase == Phase::Confirmed);
             let leads = view.members.iter().find(|member| leader.is_some_and(|leader| leader.id == member.id));
             match leads {
-                Some(member) if member.node.name != name => Ok(()),
+                Some(member) if member.node.name != name => {
+                    let lacks_lost = view.members.iter().any(|member| member.node.name == name && !member.in_sync_set);
+                    self.growing_epoch = lacks_lost.then_some(view.epoch);
+                    Ok(())
+                }
                 _ => Err(view.why),
             }
         });
