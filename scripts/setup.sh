@@ -211,7 +211,7 @@ check_verify() {
     has_rust || { [[ " ${rust[*]-} " == *" toolchain "* ]] || rust+=(toolchain); }
     if has_rust && ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then rust+=(components); fi
     # Without a command it prints its name and version.
-    target/tools/bin/cargo-deny --version 2>/dev/null | grep -q "^cargo-deny $deny_wanted\$" || deny=yes
+    target/tools/bin/cargo-deny --version 2>/dev/null | grep "^cargo-deny $deny_wanted\$" >/dev/null || deny=yes
     has shellcheck || packages+=(shellcheck)
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s scripts/linters.txt target/linters/linters.txt || linters=yes

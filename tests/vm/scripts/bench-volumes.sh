@@ -106,7 +106,7 @@ within 60 pgstead psql app -- -q -c "CREATE TABLE filling (text text)"
 # The string looks for the CA where it is used.
 cd /tmp
 pgstead cluster connection app --ca >ca.pem
-uri=$(pgstead --output json cluster connection app | grep -m 1 -oE 'postgresql://[^"]*')
+uri=$(pgstead --output json cluster connection app | grep -oE 'postgresql://[^"]*' | sed -n 1p)
 [ -n "$uri" ] || fail "there is no connection string"
 pgbench -q -i -s 4 "$uri" >/tmp/said 2>&1 || fail "pgbench: $(cat /tmp/said)"
 write() {

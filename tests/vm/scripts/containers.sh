@@ -77,7 +77,7 @@ vgchange -q -an nvme
 nft flush ruleset
 start_daemon
 has_rows twin 1000
-nft list ruleset | grep -q "skuid vmap.*$(stat -c %u "$twin/base")" || fail "the fork runs without its filter"
+nft list ruleset | grep "skuid vmap.*$(stat -c %u "$twin/base")" >/dev/null || fail "the fork runs without its filter"
 say "after a new start of the host, the fork has its rows and its filter"
 
 timeout 120 pgstead cluster delete twin --now --yes >/dev/null || fail "the fork is not deleted"

@@ -47,7 +47,7 @@ within 60 pgstead status
 timeout 180 pgstead cluster create app --members 1 || fail "the cluster does not come to be"
 within 60 pgstead psql app -- -At -c "CREATE TABLE t AS SELECT '$marker' || generate_series(1, 1000) AS row"
 sync
-findmnt -n -o SOURCE,FSTYPE --target "$(ls -d /var/lib/pgstead/volumes/nvme/*/data)" | grep -q /dev/mapper/pgstead- || fail "it is not a mapping"
+findmnt -n -o SOURCE,FSTYPE --target "$(ls -d /var/lib/pgstead/volumes/nvme/*/data)" | grep /dev/mapper/pgstead- >/dev/null || fail "it is not a mapping"
 # What is between zeros is a line.
 grep -r -a -q -F "$marker" /var/lib/pgstead/volumes/nvme/*/data ||
     fail "this is how it would be found"

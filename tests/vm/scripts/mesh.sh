@@ -73,7 +73,7 @@ streams_go_on enabled
 uid=$(in_node 1 nft list ruleset | sed -n 's/.*chain user_\([0-9]*\).*/\1/p')
 send_udp() { in_node 1 setpriv --reuid "$1" bash -c 'echo >/dev/udp/10.1.0.254/7481' || true; }
 [ -z "$(send_udp 65534 2>&1)" ] || fail "another user cannot send UDP"
-send_udp "$uid" 2>&1 | grep -q 'write error: Operation not permitted' || fail "the cluster's user can send UDP to any address"
+send_udp "$uid" 2>&1 | grep 'write error: Operation not permitted' >/dev/null || fail "the cluster's user can send UDP to any address"
 say "the filter still refuses the cluster's own UDP"
 
 leader_node() { pgstead member list --cluster app | tr -s ' ' | grep ' leader ' | cut -d' ' -f3 | tr -d n; }

@@ -149,7 +149,7 @@ within 60 grep -q "there are 2 volume groups named nvme" /var/log/pgstead.log
 stop_node
 vgs -o vg_name,vg_uuid,vg_tags,pv_name
 other=$(vgs --noheadings -o vg_uuid --select 'pv_name=/dev/vdd' | tr -d ' ')
-lvs -o lv_name,lv_tags --select "vg_uuid!=$other" | grep -q "vol-.*pgstead.deployment=" || fail "the tags do not say which is which"
+lvs -o lv_name,lv_tags --select "vg_uuid!=$other" | grep "vol-.*pgstead.deployment=" >/dev/null || fail "the tags do not say which is which"
 vgrename "$other" nvme-other
 start_node
 nothing_is_lost "the other group has another name"

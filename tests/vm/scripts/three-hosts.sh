@@ -50,7 +50,7 @@ forget_mounts() {
 }
 member() { pgstead member list --cluster app | tr -s ' ' | grep " $1 " | head -n 1; }
 leader_node() { member leader | cut -d' ' -f3 | tr -d n; }
-all_well() { pgstead cluster list | tr -s ' ' | grep -q "^app healthy .* 3/3 "; }
+all_well() { pgstead cluster list | tr -s ' ' | grep "^app healthy .* 3/3 " >/dev/null; }
 leads_not() { [ -n "$(leader_node)" ] && [ "$(leader_node)" != "$1" ] && pgstead psql app -- -At -c "INSERT INTO rows DEFAULT VALUES" -q; }
 all_reachable() { [ "$(pgstead node list | grep -c " reachable")" = 3 ]; }
 export -f member leader_node all_well leads_not all_reachable

@@ -31,7 +31,7 @@ start_node() {
 }
 member() { pgstead member list --cluster app | tr -s ' ' | grep " $1 " | head -n 1; }
 leader_node() { member leader | cut -d' ' -f3 | tr -d n; }
-all_well() { pgstead cluster list | tr -s ' ' | grep -q "^app healthy .* 2/2 "; }
+all_well() { pgstead cluster list | tr -s ' ' | grep "^app healthy .* 2/2 " >/dev/null; }
 leads_not() { [ -n "$(leader_node)" ] && [ "$(leader_node)" != "$1" ] && pgstead psql app -- -At -c "INSERT INTO rows DEFAULT VALUES" -q; }
 export -f member leader_node all_well leads_not
 
@@ -95,7 +95,7 @@ for n in 1 2; do
     data=$(ls -d /var/lib/pgstead-$n/volumes/nvme/*/data/pgdata)
     [ "$(stat -L -c %d "$data/pg_wal")" != "$(stat -c %d "$data")" ] || fail "the log of n$n is with the data"
     [ "$(readlink "$data/pg_wal" | cut -c 1-14)" = ../../wal/log/ ] || fail "$(readlink "$data/pg_wal")"
-    ls "$data/pg_wal/" | grep -q '^0000' || fail "there is no log in n$n"
+    ls "$data/pg_wal/" | grep '^0000' >/dev/null || fail "there is no log in n$n"
 done
 lvs --noheadings -o lv_name,lv_size,data_percent nvme1
 say "both members have their log on a volume of its own"

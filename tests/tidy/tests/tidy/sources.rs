@@ -125,6 +125,27 @@ fn shell_scripts_stop_at_the_first_failure() {
     assert_none("shell scripts", &faults);
 }
 
+/// `grep -q` ends at its first match. A program that is still writing then dies of SIGPIPE, and `pipefail` fails the pipeline.
+/// A shell that `bash -c` starts does not inherit `pipefail`.
+#[test]
+fn shell_scripts_pipe_into_no_quiet_grep() {
+    let is_quiet = |arguments: &str| {
+        let mut options = arguments.split(' ').take_while(|word| word.starts_with('-'));
+        options.any(|option| option == "--quiet" || (!option.starts_with("--") && option.contains('q')))
+    };
+    let mut faults = Vec::new();
+    for file in [files_ending(".sh"), files_ending(".bash")].concat() {
+        let Some(text) = read(&file) else { continue };
+        for (index, line) in text.lines().enumerate() {
+            let own = line.split_once("bash -c").map_or(line, |(before, _)| before);
+            if own.split(" | grep ").skip(1).any(is_quiet) {
+                faults.push(format!("{}:{}", file.display(), index + 1));
+            }
+        }
+    }
+    assert_none("a pipe into grep -q can fail although it matches; write grep PATTERN >/dev/null", &faults);
+}
+
 /// The nearest clippy.toml counts alone, so a ban of the root that is not repeated is lifted without a word.
 #[test]
 fn the_bans_of_pure_crates_contain_those_of_the_root() {
