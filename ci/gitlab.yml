@@ -1,7 +1,7 @@
 # A job template for GitLab: include this file, extend .pgstead-drill, and set PGSTEAD_SOURCE to the git URL of pgstead.
 # docs/operate/drills-in-ci.md lists the variables. before_script is left for your own steps.
 .pgstead-drill:
-  image: rust:1.95-bookworm
+  image: rust:1.100-bookworm
   variables:
     PGSTEAD_REF: HEAD
     PGSTEAD_DRILLS: host-lost

@@ -28,13 +28,15 @@
 #   systemd    what the hosts of scripts/systemd-hosts.bash need
 #   ansible    ansible-core in target/, and what the hosts of its test need
 #   pgbackrest the program that backups are measured beside
+#   node       only checks for Node.js 26, which the parts test and azurite need too
 #   python     Python, for scripts/rotation
 # Alone, the name of a tier with "-tier", such as wide-tier, stands for all the parts that this tier of the tests needs.
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-rust_wanted=1.95.0
+rust_wanted=1.100.1
+node_wanted=26
 postgres_wanted=15
 # Pinned, so that a new release of it cannot change the verdict on an old commit.
 deny_wanted=0.19.0
@@ -117,10 +119,17 @@ check_build() {
     fi
     local free_gb wanted_gb=$disk_free_wanted_gb
     # What is built already need not be built again.
-    [ ! -d target/debug/deps ] || wanted_gb=2
+    [ ! -d target/debug/build ] || wanted_gb=2
     free_gb=$(($(df --output=avail -k . | tail -n 1) / 1024 / 1024))
     [ "$free_gb" -ge "$wanted_gb" ] ||
         fail "$PWD has $free_gb GB free, expected at least $wanted_gb GB for the build; free some space and try again"
+}
+
+# Debian's own Node.js is too old, so this installs nothing.
+check_node() {
+    local version
+    version=$(node --version 2>/dev/null) && has npm && at_least "${version#v}" "$node_wanted" ||
+        fail "these tests need Node.js $node_wanted or newer with npm, and this machine has ${version:-none}; install it from https://nodejs.org"
 }
 
 check_postgres() {
@@ -169,7 +178,7 @@ check_test() {
     has openssl || packages+=(openssl)
     has chromium || packages+=(chromium fonts-liberation)
     cmp -s tests/browser/package.json target/browser/installed.json || axe=yes
-    [ "$axe" = no ] || has npm || packages+=(npm)
+    check_node
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s tests/cluster/requirements.txt target/python/requirements.txt || s3=yes
@@ -273,11 +282,11 @@ check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | runner | test | vm | vm-arm64 | verify | faults | package | arm64 | arm64-tools | debootstrap | docker | patroni | systemd | ansible | images) "check_$part" ;;
+    build | postgres | runner | test | vm | vm-arm64 | verify | faults | package | arm64 | arm64-tools | debootstrap | docker | node | patroni | systemd | ansible | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     azurite)
         cmp -s tests/cluster/azurite.json target/azurite/installed.json || azurite=yes
-        has npm || packages+=(npm)
+        check_node
         ;;
     pinned) check_pinned 15.17 15.18 17.10 ;;
     extensions) scripts/extensions.sh --have || extensions=yes ;;
@@ -285,7 +294,7 @@ for part in "${parts[@]}"; do
     pinned-18) check_pinned 18.6 ;;
     python) has python3 || packages+=(python3) ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, runner, test, vm, vm-arm64, verify, faults, package, arm64, arm64-tools, debootstrap, docker, patroni, systemd, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
+    *) fail "there is no part $part; expected build, postgres, runner, test, vm, vm-arm64, verify, faults, package, arm64, arm64-tools, debootstrap, docker, node, patroni, systemd, ansible, images, seaweedfs, azurite, extensions, pinned, pinned-16, pinned-18, pgbackrest or python" ;;
     esac
 done
 

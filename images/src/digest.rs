@@ -38,8 +38,8 @@ impl Digest {
             return Err(DigestError);
         }
         let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
-            *byte = value(pair[0])? << 4 | value(pair[1])?;
+        for (byte, &[high, low]) in bytes.iter_mut().zip(hex.as_bytes().as_chunks().0) {
+            *byte = value(high)? << 4 | value(low)?;
         }
         Ok(Self(bytes))
     }

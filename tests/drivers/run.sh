@@ -10,11 +10,11 @@ fail() {
     echo "drivers: $*" >&2
     exit 1
 }
-for program in python3 node npm java javac openssl dpkg-deb apt-get; do
-    command -v "$program" >/dev/null || fail "$program is not installed; Debian has it in python3, nodejs, npm or default-jdk-headless"
+for program in python3 java javac openssl dpkg-deb apt-get; do
+    command -v "$program" >/dev/null || fail "$program is not installed; Debian has it in python3 or default-jdk-headless"
 done
 
-scripts/setup.sh build postgres
+scripts/setup.sh build postgres node
 cargo build "$@" --workspace --bin pgstead --bin with-cluster --example features-of-tests
 
 here=$PWD/target/drivers

@@ -12,9 +12,10 @@ fail() {
     exit 1
 }
 [ "$(id -u)" -eq 0 ] || fail "the suites run in a network namespace; run this as root"
-for program in python3 node npm apt-get ip; do
-    command -v "$program" >/dev/null || fail "$program is not installed; Debian has it in python3, nodejs, npm or iproute2"
+for program in python3 apt-get ip; do
+    command -v "$program" >/dev/null || fail "$program is not installed; Debian has it in python3 or iproute2"
 done
+scripts/setup.sh node
 
 here=$PWD/target/suites
 unpack() { # RELEASE PACKAGE

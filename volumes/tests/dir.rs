@@ -207,7 +207,7 @@ async fn a_removal_that_was_dropped_in_the_middle_is_finished_by_the_next() {
 /// Creates volumes endlessly and removes every second one. It runs in a child process, which a test kills at an arbitrary moment.
 async fn make_and_remove_volumes_for_ever(pool: &Path) {
     let driver = open(pool).unwrap();
-    for id in 1.. {
+    for id in 1..u128::MAX {
         let volume = made(&driver, &new_volume(id)).await;
         fs::write(volume.path.join("PG_VERSION"), "15").unwrap();
         if id % 2 == 0 {

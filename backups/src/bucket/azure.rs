@@ -1,6 +1,6 @@
 //! Builds the client for Azure Blob Storage, and deletes blobs.
 
-use super::connection::{Connector, calc_endpoint, cannot_build, install_crypto, parse_prefix, retries};
+use super::connection::{Connector, calc_endpoint, cannot_build, parse_prefix, retries};
 use super::host_key::{KeySource, Login};
 use crate::error::Result;
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential, MicrosoftAzureBuilder, split_sas};
@@ -20,7 +20,7 @@ pub fn open(
     (account, container, prefix): (&str, &str, &str),
     key: AccessKey<'_>,
 ) -> Result<(Box<dyn ObjectStore>, Deleter)> {
-    install_crypto();
+    pgstead_tls::install_provider();
     let public = format!("https://{account}.blob.core.windows.net");
     let (endpoint, mut root) =
         calc_endpoint(location.endpoint.as_ref().unwrap_or(&public).trim_end_matches('/'), None)?;

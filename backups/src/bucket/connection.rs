@@ -17,11 +17,6 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Errors of a store are tried again for so long. Callers try again too, and tell people meanwhile.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 
-pub fn install_crypto() {
-    // Fails only where the program has installed it already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}
-
 pub fn retries() -> RetryConfig {
     RetryConfig { max_retries: 5, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() }
 }

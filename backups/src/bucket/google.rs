@@ -1,6 +1,6 @@
 //! Builds the client for Google Cloud Storage. A service account signs its own tokens, so only the store is ever asked.
 
-use super::connection::{Connector, calc_endpoint, cannot_build, install_crypto, parse_prefix, retries};
+use super::connection::{Connector, calc_endpoint, cannot_build, parse_prefix, retries};
 use super::host_key::{KeySource, Login};
 use crate::error::Result;
 use object_store::gcp::{GcpCredential, GcpCredentialProvider, GcpSigningCredential, GoogleCloudStorageBuilder};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub fn open(location: &Location, bucket: &str, prefix: &str, key: AccessKey<'_>) -> Result<Box<dyn ObjectStore>> {
-    install_crypto();
+    pgstead_tls::install_provider();
     let endpoint = location.endpoint.as_deref().unwrap_or("https://storage.googleapis.com");
     let (endpoint, _) = calc_endpoint(endpoint.trim_end_matches('/'), None)?;
     let connector = Connector::new(location, None)?;

@@ -1,7 +1,7 @@
 //! Builds the S3 client for a location.
 
 use super::conditional_writes::StopAt501;
-use super::connection::{Connector, REQUEST_TIME_MAX, calc_endpoint, cannot_build, install_crypto, retries};
+use super::connection::{Connector, REQUEST_TIME_MAX, calc_endpoint, cannot_build, retries};
 use super::host_key::{KeySource, Login};
 use crate::error::Result;
 use object_store::aws::{AmazonS3Builder, AwsCredential, Checksum};
@@ -13,7 +13,7 @@ use pgstead_types::backups::{AccessKey, Location, Place, Service};
 use std::sync::Arc;
 
 pub fn open(location: &Location, bucket: &str, prefix: &str, key: AccessKey<'_>) -> Result<Box<dyn ObjectStore>> {
-    install_crypto();
+    pgstead_tls::install_provider();
     let mut builder = AmazonS3Builder::new()
         .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIME_MAX))
         .with_retry(retries())

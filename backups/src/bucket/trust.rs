@@ -20,9 +20,10 @@ pub fn trust_also(mut roots: RootCertStore, pem: &str) -> Result<ClientConfig> {
     let listed: Vec<_> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<StdResult<_, _>>().map_err(|why| invalid(&why))?;
     listed.iter().try_for_each(|one| roots.add(one.clone())).map_err(|why| invalid(&why))?;
-    let by_chain = WebPkiServerVerifier::builder(roots.into()).build().map_err(|why| invalid(&why))?;
+    let by_chain = WebPkiServerVerifier::builder_with_provider(roots.into(), pgstead_tls::PROVIDER.clone());
+    let by_chain = by_chain.build().map_err(|why| invalid(&why))?;
     let verifier = Arc::new(ListedOrSigned { listed, by_chain });
-    Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+    Ok(pgstead_tls::client_builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
 /// `openssl req -x509` marks a self-signed certificate as a CA, and webpki refuses a CA as a server's certificate. So a certificate

@@ -14,7 +14,6 @@ use pgstead_types::Tick;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -67,7 +66,7 @@ pub async fn keep_lines(runner: &mut Lifeline) -> anyhow::Result<()> {
     }
 }
 
-fn carry(devices: &[OwnedFd], mut ways: Ways, loses: &AtomicBool) -> rustix::io::Result<Infallible> {
+fn carry(devices: &[OwnedFd], mut ways: Ways, loses: &AtomicBool) -> rustix::io::Result<!> {
     let mut packet = [0; PACKET_BYTES_MAX];
     let mut open: Vec<usize> = (0..devices.len()).collect();
     loop {

@@ -5,7 +5,6 @@ use anyhow::Context;
 use futures::future::select_ok;
 use pgstead_types::Tick;
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// A login and a commit that take longer have failed. They take a few dozen milliseconds on a healthy cluster.
@@ -35,7 +34,7 @@ impl NewClients {
         target.in_a_session(async |client| client.batch_execute(text).await).await.context("cannot create a table")
     }
 
-    pub async fn run(&self, target: &Target) -> Infallible {
+    pub async fn run(&self, target: &Target) -> ! {
         loop {
             let begun = Tick::now();
             let done = visit(target).await;

@@ -7,7 +7,6 @@ use pgstead_api::view::{ClusterView, Health, MemberState, MemberView};
 use pgstead_types::{Bytes, Severity, Tick};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl Watch {
         self.api.replace(Rc::new(api));
     }
 
-    pub async fn run(&self, cluster: &str, begun: Tick) -> Infallible {
+    pub async fn run(&self, cluster: &str, begun: Tick) -> ! {
         loop {
             let (api, asked) = (self.api.borrow().clone(), Tick::now());
             let view = tokio::time::timeout(ANSWER_TIME, api.cluster(cluster)).await.ok().and_then(Result::ok);

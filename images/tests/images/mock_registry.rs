@@ -13,9 +13,8 @@ static TLS: LazyLock<(Arc<rustls::ServerConfig>, rustls::ClientConfig)> = LazyLo
         (issued.cert.der().clone(), PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into()));
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.clone()).unwrap();
-    let server =
-        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate], key).unwrap();
-    (Arc::new(server), rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+    let server = pgstead_tls::server_builder().with_no_client_auth().with_single_cert(vec![certificate], key).unwrap();
+    (Arc::new(server), pgstead_tls::client_builder().with_root_certificates(roots).with_no_client_auth())
 });
 
 #[derive(Debug, Clone, Default)]

@@ -20,7 +20,6 @@ use pgstead_types::routes::Endpoint;
 use pgstead_types::trust::cluster::TrustStage;
 use pgstead_types::{Bytes as WalBytes, ClusterId, Lsn};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +64,7 @@ pub async fn serve(checks: Checks, mut stream: TcpStream, from: SocketAddr) {
             let mut response = Response::new(Full::new(Bytes::from(format!("{text}\n"))));
             *response.status_mut() = status;
             response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let serving = async move {
@@ -148,7 +147,7 @@ impl Checks {
             return Err("the cluster refuses the clients of this port");
         }
         let own = if access == Access::ReadWrite { listed.read_write_port } else { listed.read_only_port };
-        let port = Some(own).filter(|_| listed.has_own_ports()).or(network.directory.settings.shared_port);
+        let port = listed.has_own_ports().then_some(own).or(network.directory.settings.shared_port);
         if port.is_none_or(|port| self.listening.borrow().get(&network.listen_address(port)) != Some(&Ok(()))) {
             return Err("this gateway does not listen on the cluster's port");
         }

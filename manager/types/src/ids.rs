@@ -76,59 +76,73 @@ macro_rules! id {
 
 id!(
     /// One installation: one Raft group, one CA.
-    DeploymentId, "deployment"
+    DeploymentId,
+    "deployment"
 );
 id!(
     /// A host that runs the daemon. Raft uses the same id. A node that has lost its state joins again with a new id.
-    NodeId, "node"
+    NodeId,
+    "node"
 );
 id!(
     /// One Postgres cluster: a leader and its standbys.
-    ClusterId, "cluster"
+    ClusterId,
+    "cluster"
 );
 id!(
     /// One Postgres instance of a cluster, on one node and one volume, through all its incarnations.
-    MemberId, "member"
+    MemberId,
+    "member"
 );
 id!(
     /// The storage for one member's data. A volume never leaves its node.
-    VolumeId, "volume"
+    VolumeId,
+    "volume"
 );
 id!(
     /// A read-only copy of a volume at one instant.
-    SnapshotId, "snapshot"
+    SnapshotId,
+    "snapshot"
 );
 id!(
     /// A long-running request that a client can wait for.
-    OperationId, "operation"
+    OperationId,
+    "operation"
 );
 id!(
     /// A recovery of the record after most Raft voters were lost. A deployment that was never recovered has no such id.
-    RecoveryId, "recovery"
+    RecoveryId,
+    "recovery"
 );
 id!(
     /// A join token; the secret itself is never recorded, only its hash.
-    TokenId, "token"
+    TokenId,
+    "token"
 );
 id!(
     /// A token for the admin API. The id stays the same when the token is rotated.
-    AccessTokenId, "access token"
+    AccessTokenId,
+    "access token"
 );
 id!(
     /// A repository for backups and WAL. The id stays the same when its URL changes.
-    RepositoryId, "repository"
+    RepositoryId,
+    "repository"
 );
 id!(
     /// One base backup of a cluster.
-    BackupId, "backup"
+    BackupId,
+    "backup"
 );
 id!(
     /// A URL to which the controller sends events.
-    WebhookId, "webhook"
+    WebhookId,
+    "webhook"
 );
 id!(
     /// A link between two databases.
-    LinkId, "link"
+    LinkId,
+    "link"
 );
 
 /// Builds a node id from a number, for test suites that number their nodes, as openraft's does.

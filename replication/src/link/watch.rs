@@ -82,8 +82,7 @@ impl Sides {
             let (writer, reader) = self.pair(self.link.writer, database).await?;
             reader.drop_slots(&slot).await?;
             let limit = self.link.databases[database].connection_limit;
-            for (session, replaced_limit) in [(&writer, None), (&reader, Some(limit).filter(|_| !self.link.was_forced))]
-            {
+            for (session, replaced_limit) in [(&writer, None), (&reader, (!self.link.was_forced).then_some(limit))] {
                 if session.fence_noted().await? == Fence::Unnoted {
                     take_back::ensure_function(session).await?;
                     session.note_fence(replaced_limit).await?;

@@ -111,8 +111,7 @@ impl Remote {
         }
         let bad_certificate = |why| RemoteError::Certificate { why };
         let mut tls = MakeRustlsConnect::new(tls::client_config(address).map_err(bad_certificate)?);
-        let tls = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, &host.host);
-        let tls = tls.map_err(|error| bad_certificate(error.to_string()))?;
+        let Ok(tls) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, &host.host);
         let refused = |error: tokio_postgres::Error| RemoteError::Login {
             host: host.clone(),
             code: error.code().cloned(),

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 use std::sync::Arc;
 
 pub fn client_config(address: &ServerAddress) -> Result<ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pgstead_tls::PROVIDER.clone();
     let roots = match (&address.root_cert_pem, address.sslmode) {
         (Some(pem), _) => Some(certificates("sslrootcert", pem)?),
         (None, SslMode::VerifyCa | SslMode::VerifyFull) => return Err("sslrootcert is missing".to_string()),

@@ -6,7 +6,6 @@ use pgstead_types::Secret;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::sync::Arc;
 
 type Root = CertifiedIssuer<'static, KeyPair>;
 
@@ -77,7 +76,7 @@ async fn look_up(member: &Member, root: &Root, parts: &[(DnType, &str)]) -> Resu
     let cert = subject(parts).signed_by(&key, root).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(member.instance.config().tls.ca_pem.as_bytes()).unwrap()).unwrap();
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let tls = rustls::ClientConfig::builder_with_provider(pgstead_tls::PROVIDER.clone())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)

@@ -436,7 +436,7 @@ impl Member {
         let mut roots = rustls::RootCertStore::empty();
         let ca = self.instance.config().tls.ca_pem.clone();
         roots.add(rustls::pki_types::CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = pgstead_tls::PROVIDER.clone();
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -39,9 +39,8 @@ pub fn pgstead_binary() -> anyhow::Result<PathBuf> {
             .with_context(|| format!("PGSTEAD_BIN names {}, which is not there", path.display()));
     }
     let me = std::env::current_exe().context("this program's own path is not known")?;
-    // Cargo puts test binaries into the subdirectory `deps`, and programs into its parent.
-    let folder =
-        me.parent().map(|folder| if folder.ends_with("deps") { folder.parent().unwrap_or(folder) } else { folder });
+    // Cargo puts programs into the profile's folder, and test binaries into `build/PACKAGE/HASH/out` below it.
+    let folder = me.ancestors().nth(if me.parent().is_some_and(|folder| folder.ends_with("out")) { 5 } else { 1 });
     let path = folder.context("this program is in no folder")?.join("pgstead");
     if !path.exists() {
         bail!("{} is missing; build it first: cargo build -p pgstead", path.display());

@@ -11,7 +11,6 @@ pub mod lvm_wal;
 pub mod lvm_xfs_and_hangs;
 
 #[path = "../../../volumes/tests/contract/mod.rs"]
-#[expect(clippy::unwrap_used, reason = "test bodies may end here; clippy only knows that of functions marked as tests")]
 pub mod contract;
 
 use futures::FutureExt;

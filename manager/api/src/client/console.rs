@@ -12,7 +12,6 @@ use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use pgstead_types::Tick;
-use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -48,7 +47,7 @@ impl ConsoleRelay {
     }
 
     /// Chooses another node whenever the chosen one is silent or has no quorum.
-    pub async fn watch_nodes(&self) -> Infallible {
+    pub async fn watch_nodes(&self) -> ! {
         let mut learnt_at = Tick::now();
         loop {
             tokio::time::sleep(PROBE_EVERY).await;

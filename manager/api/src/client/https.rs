@@ -78,7 +78,7 @@ pub fn pinned_tls(ca_pem: &str) -> Result<Arc<ClientConfig>, BadCa> {
     if roots.is_empty() {
         return Err(BadCa::Empty);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pgstead_tls::PROVIDER.clone();
     let mut tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(BadCa::Unusable)?

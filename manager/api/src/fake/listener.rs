@@ -31,7 +31,7 @@ pub fn acceptor(ca: &Ca) -> TlsAcceptor {
     let certificate = params.signed_by(&key, &ca.issuer).expect("the key is good");
     let chain = vec![CertificateDer::from(certificate.der().to_vec())];
     let key = PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).expect("what rcgen writes is PEM");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pgstead_tls::PROVIDER.clone();
     let tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring has the default versions")

@@ -18,7 +18,6 @@ use futures::{SinkExt, StreamExt};
 use http::request::Parts;
 use http::{HeaderName, header};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -120,7 +119,7 @@ fn server_sent(mut frames: mpsc::Receiver<Vec<Frame>>) -> Response {
         Frame::End(why) => format!("event: end\ndata: {}\n\n", json(why)),
     };
     let texts = futures::stream::poll_fn(move |context| frames.poll_recv(context))
-        .map(move |page| Ok::<String, Infallible>(page.iter().map(message).collect()));
+        .map(move |page| Ok::<String, !>(page.iter().map(message).collect()));
     // nginx would otherwise hold the messages back until its buffer is full.
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (HeaderName::from_static("x-accel-buffering"), "no")];
     (headers, Body::from_stream(texts)).into_response()

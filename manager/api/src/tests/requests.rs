@@ -70,7 +70,7 @@ async fn a_body_that_is_too_large_is_read_to_its_end_before_the_answer() {
         let count = sent.clone();
         let pieces = futures::stream::iter(0..20).map(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, std::convert::Infallible>(vec![b' '; 1 << 20])
+            Ok::<_, !>(vec![b' '; 1 << 20])
         });
         let answer = send(&api, request("POST", path).body(Body::from_stream(pieces)).unwrap()).await;
         assert_eq!((answer.status, sent.load(Ordering::Relaxed)), (StatusCode::PAYLOAD_TOO_LARGE, 20), "{path}");

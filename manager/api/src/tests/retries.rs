@@ -126,7 +126,7 @@ async fn dropping_first_answer(fake: &Arc<Fake>, ca: &Ca) -> (Client, Arc<Atomic
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let drops = !request.method().is_safe() && counted.fetch_add(1, Ordering::SeqCst) == 0;
         let answer = api.clone().oneshot(request.map(Body::new));
-        async move { Some(answer.await.unwrap()).filter(|_| !drops).ok_or_else(|| std::io::Error::other("dropped")) }
+        async move { (!drops).then_some(answer.await.unwrap()).ok_or_else(|| std::io::Error::other("dropped")) }
     });
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {

@@ -39,14 +39,14 @@ fn time_of_day(text: &str) -> Option<Time> {
 
 /// A date means the start of that day in `zone`.
 fn since(text: &str, now: WallTime, zone: &TimeZone) -> Result<WallTime, String> {
-    let today = Timestamp::from_millisecond(now.0).unwrap_or_default().to_zoned(zone.clone()).date();
+    let today = Timestamp::from_millisecond(now.0).unwrap_or_default().to_zoned_datetime(zone.clone()).date();
     let date = match text {
         "today" => Some(today),
         "yesterday" => today.yesterday().ok(),
         // jiff would also take the date out of a text with a time.
         _ => text.parse::<Date>().ok().filter(|_| text.len() <= "2026-11-29".len()),
     };
-    if let Some(start) = date.and_then(|date| date.to_zoned(zone.clone()).ok()) {
+    if let Some(start) = date.and_then(|date| date.to_zoned_datetime(zone.clone()).ok()) {
         return Ok(WallTime(start.timestamp().as_millisecond()));
     }
     // As an age, `02:22:30` would be over two hours.

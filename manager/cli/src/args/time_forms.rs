@@ -55,7 +55,7 @@ fn parse(text: &str, now: WallTime, local: &TimeZone) -> Option<Result<Moment, S
     let time = match words.split_last()? {
         (&"ago", span) => {
             let span = span.join(" ").parse::<Span>().ok().filter(|span| !span.is_negative())?;
-            Ok(now.to_zoned(local.clone()).checked_sub(span).ok()?.timestamp())
+            Ok(now.to_zoned_datetime(local.clone()).checked_sub(span).ok()?.timestamp())
         }
         // The zone is the last word, or the one before the year.
         _ => (1..words.len()).rev().take(2).find_map(|at| {

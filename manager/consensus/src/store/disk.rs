@@ -5,7 +5,8 @@
 use super::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
 use super::{StoreError, snapshot_bytes};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId};
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use redb::backends::FileBackend;
+use redb::{BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -100,7 +101,8 @@ impl Disk {
         builder.set_cache_size(CACHE_BYTES);
         let opened = match at {
             StoreAt::File(path) => {
-                builder.create_file(open_private(&path).map_err(|e| StoreError::io("open", &place, e))?)
+                let file = open_private(&path).map_err(|e| StoreError::io("open", &place, e))?;
+                builder.create_with_backend(FileBackend::new(file))
             }
             StoreAt::Backend { backend, .. } => builder.create_with_backend(Delegate(backend)),
         };
@@ -289,22 +291,22 @@ fn open_private(path: &Path) -> io::Result<File> {
 struct Delegate(Box<dyn StorageBackend>);
 
 impl StorageBackend for Delegate {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.set_len(len)
     }
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.sync_data()
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.write(offset, data)
     }
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.close()
     }
 }

@@ -526,7 +526,7 @@ fn made(all: &[AnyNode]) -> Nodes {
         if *state != 3 {
             made.fact(n).storage = Some(storage(u64::from(*free)));
         }
-        made.fact(n).round_trip = Some(Duration::from_millis(u64::from(*ms))).filter(|_| ms % 3 > 0);
+        made.fact(n).round_trip = (ms % 3 > 0).then_some(Duration::from_millis(u64::from(*ms)));
     }
     made
 }

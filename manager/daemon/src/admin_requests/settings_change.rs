@@ -184,7 +184,7 @@ impl NodeBackend {
         let member = asked.and_then(|member| cluster.members.get(&member));
         let member = member.ok_or_else(|| Rejected::Conflict { why: "the cluster has no members".into() })?;
         // A session of the running member cannot load the libraries of another image.
-        let running = Some(member.id).filter(|_| cluster.spec.image == spec.image);
+        let running = (cluster.spec.image == spec.image).then_some(member.id);
         let answer = self.check_settings(member.node, running, cluster.postgres_major, spec).await?;
         self.check_libraries(cluster, spec)?;
         let loads_others = differences.iter().any(|one| one.name.eq_ignore_ascii_case("shared_preload_libraries"));

@@ -203,7 +203,7 @@ mod tests {
         for (listed, is_trusted) in [(&own, true), (&other, false)] {
             let client = tokio_rustls::TlsConnector::from(Arc::new(registry_tls(&listed.pem()).await.unwrap()));
             let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-            let server = rustls::ServerConfig::builder().with_no_client_auth();
+            let server = pgstead_tls::server_builder().with_no_client_auth();
             let server = server.with_single_cert(vec![own.der().clone()], key).unwrap();
             let server = tokio_rustls::TlsAcceptor::from(Arc::new(server));
             let (near, far) = tokio::io::duplex(1 << 16);

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use http::StatusCode;
 use pgstead_images::{Digest, SendError};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -53,8 +52,7 @@ impl Images {
                 && queue.send_timeout(piece, STALL_MAX).await.is_ok()
             {}
         });
-        let body =
-            futures::stream::poll_fn(move |context| body.poll_recv(context).map(|next| next.map(Ok::<_, Infallible>)));
+        let body = futures::stream::poll_fn(move |context| body.poll_recv(context).map(|next| next.map(Ok::<_, !>)));
         Response::new(Body::from_stream(body))
     }
 }

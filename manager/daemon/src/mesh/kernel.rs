@@ -45,7 +45,7 @@ impl Kernel {
             let is_within = length >= 16 && to.octets()[..2] == network.octets()[..2];
             (is_within && route.header.table == RouteHeader::RT_TABLE_MAIN).then(|| format!("{to}/{length}"))
         };
-        let routes = self.handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
+        let routes = self.handle.route().dump().match_family(AddressFamily::Inet).execute();
         let first =
             |found: Option<String>, route: RouteMessage| std::future::ready(Ok(found.or_else(|| within(&route))));
         answer(routes.try_fold(None, first)).await
@@ -57,28 +57,26 @@ impl Kernel {
     }
 
     pub async fn bring_up(&self, mtu: u16) -> io::Result<()> {
-        let link = LinkMessageBuilder::<LinkUnspec>::new().index(self.index()?).mtu(mtu.into()).up();
+        let link = LinkMessageBuilder::<LinkUnspec>::new().ifindex(self.index()?).mtu(mtu.into()).up();
         answer(self.handle.link().set(link.build()).execute()).await
     }
 
     pub async fn remove_device(&self) -> io::Result<()> {
-        answer(self.handle.link().del(self.index()?).execute()).await
+        answer(self.handle.link().del_ifindex(self.index()?).execute()).await
     }
 
     pub async fn ensure(&self, object: &Object) -> io::Result<()> {
         match object {
             Object::Address(address) => {
-                let request = self.handle.address().add(self.index()?, (*address).into(), PROBE_PREFIX_LENGTH);
-                answer(request.replace().execute()).await
+                let request = self.handle.address().replace_ip(self.index()?, (*address).into(), PROBE_PREFIX_LENGTH);
+                answer(request.execute()).await
             }
             Object::Route { to, source, table } => {
-                answer(self.handle.route().add(self.route(*to, *source, *table)?).replace().execute()).await
+                answer(self.handle.route().replace(self.route(*to, *source, *table)?).execute()).await
             }
             // The kernel cannot replace a rule. It would add a second one.
             Object::Rule(rule) => {
-                let mut request = self.handle.rule().add();
-                *request.message_mut() = rule_message(rule);
-                tolerate(answer(request.execute()).await, Errno::EXIST)
+                tolerate(answer(self.handle.rule().add(rule_message(rule)).execute()).await, Errno::EXIST)
             }
         }
     }
@@ -86,7 +84,7 @@ impl Kernel {
     pub async fn ensure_removed(&self, object: &Object) -> io::Result<()> {
         match object {
             Object::Address(address) => {
-                let message = AddressMessageBuilder::<Ipv4Addr>::new().index(self.index()?);
+                let message = AddressMessageBuilder::<Ipv4Addr>::new().ifindex(self.index()?);
                 let message = message.address(*address, PROBE_PREFIX_LENGTH).build();
                 tolerate(answer(self.handle.address().del(message).execute()).await, Errno::ADDRNOTAVAIL)
             }
@@ -120,15 +118,15 @@ fn rule_message(rule: &Rule) -> RuleMessage {
     message.attributes.extend(argument.into_iter().chain([RuleAttribute::Priority(rule.priority)]));
     match &rule.packets {
         Packets::All => {}
-        Packets::ArrivingOn(device) => message.attributes.push(RuleAttribute::Iifname(device.clone())),
+        Packets::ArrivingOn(device) => message.attributes.push(RuleAttribute::IifName(device.clone())),
         Packets::OwnTcp { source, end, ports } => {
-            let ports = RulePortRange { start: ports.first, end: ports.last };
+            let ports = RulePortRange::new(ports.first, ports.last);
             let ports = match end {
                 End::Source => RuleAttribute::SourcePortRange(ports),
                 End::Destination => RuleAttribute::DestinationPortRange(ports),
             };
             // For rules, the host's own packets arrive on `lo`.
-            let own_tcp = [RuleAttribute::Iifname("lo".into()), RuleAttribute::IpProtocol(IpProtocol::Tcp), ports];
+            let own_tcp = [RuleAttribute::IifName("lo".into()), RuleAttribute::IpProtocol(IpProtocol::Tcp), ports];
             message.attributes.extend(own_tcp);
             if let Some(source) = source {
                 message.header.src_len = 32;

@@ -8,7 +8,6 @@ use futures::StreamExt;
 use pgstead_types::WallTime;
 use pgstead_types::lease::LeaseGrant;
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use tokio::sync::mpsc;
 
 pub const PATH: &str = "/internal/updates";
@@ -36,9 +35,7 @@ pub struct Answer {
 
 /// A body that ends when all senders are dropped.
 pub fn body_of(mut chunks: mpsc::Receiver<Bytes>) -> Body {
-    let next = move |context: &mut std::task::Context<'_>| {
-        chunks.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>))
-    };
+    let next = move |context: &mut std::task::Context<'_>| chunks.poll_recv(context).map(|chunk| chunk.map(Ok::<_, !>));
     Body::from_stream(futures::stream::poll_fn(next))
 }
 
@@ -77,7 +74,7 @@ mod tests {
     use super::*;
 
     async fn lines_of(chunks: Vec<Bytes>) -> Vec<Vec<u8>> {
-        let body = Body::from_stream(futures::stream::iter(chunks).map(Ok::<_, Infallible>));
+        let body = Body::from_stream(futures::stream::iter(chunks).map(Ok::<_, !>));
         let (mut reader, mut lines) = (LineReader::new(body), Vec::new());
         while let Some(line) = reader.read().await {
             lines.push(line);

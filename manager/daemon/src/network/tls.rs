@@ -6,9 +6,10 @@
 
 use crate::pki::Pair;
 use crate::pki::presented::node_of;
+use pgstead_tls::PROVIDER;
+pub use pgstead_tls::install_provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -26,12 +27,6 @@ pub enum TlsError {
     Pem(#[from] rustls::pki_types::pem::Error),
     #[error("the certificates of this node cannot be used")]
     Rustls(#[from] rustls::Error),
-}
-
-/// Installs `ring` as rustls' crypto provider for this process.
-pub fn install_provider() {
-    // The only error is that a provider is already installed, which is fine.
-    let _ = ring::default_provider().install_default();
 }
 
 fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
@@ -70,7 +65,7 @@ impl NodeCertificate {
         let (mut certs, key) = chain(pair)?;
         // Send the CAs' certificates too, because a joining host knows only a fingerprint.
         certs.extend(certificates(ca_pem)?);
-        Ok(Arc::new(CertifiedKey::from_der(certs, key, &ring::default_provider())?))
+        Ok(Arc::new(CertifiedKey::from_der(certs, key, &PROVIDER)?))
     }
 }
 
@@ -97,10 +92,10 @@ impl ResolvesServerCert for ByCaller {
 /// The TLS configuration for the daemon's port. A client may present no certificate, or one that names a node. The caller must check such
 /// a certificate against the key list. `for_nodes` is the chain that other nodes get.
 pub fn server(ca_pem: &str, clients: Arc<NodeCertificate>, for_nodes: &Pair) -> Result<Arc<ServerConfig>, TlsError> {
-    let verifier = NamesANode { hints: roots(ca_pem)?.subjects(), provider: ring::default_provider() };
+    let verifier = NamesANode { hints: roots(ca_pem)?.subjects() };
     let (certs, key) = chain(for_nodes)?;
-    let nodes = Arc::new(CertifiedKey::from_der(certs, key, &ring::default_provider())?);
-    let mut config = ServerConfig::builder()
+    let nodes = Arc::new(CertifiedKey::from_der(certs, key, &PROVIDER)?);
+    let mut config = pgstead_tls::server_builder()
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(ByCaller { nodes, clients }));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -111,8 +106,8 @@ pub fn server(ca_pem: &str, clients: Arc<NodeCertificate>, for_nodes: &Pair) -> 
 /// before it sends anything.
 pub fn peer_client(own: &Pair) -> Result<Arc<ClientConfig>, TlsError> {
     let (certs, key) = chain(own)?;
-    let verifier = AnyNode { pinned_ca_sha256: None, provider: ring::default_provider() };
-    let mut config = ClientConfig::builder()
+    let verifier = AnyNode { pinned_ca_sha256: None };
+    let mut config = pgstead_tls::client_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(certs, key)?;
@@ -123,9 +118,11 @@ pub fn peer_client(own: &Pair) -> Result<Arc<ClientConfig>, TlsError> {
 /// The TLS configuration for a joining host, which has no certificate yet. It trusts the CA with this SHA-256 fingerprint. The join token
 /// carries the fingerprint, so a man in the middle cannot pose as the deployment.
 pub fn pinned_client(ca_sha256: &str) -> Result<Arc<ClientConfig>, TlsError> {
-    let verifier = AnyNode { pinned_ca_sha256: Some(ca_sha256.to_string()), provider: ring::default_provider() };
-    let mut config =
-        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
+    let verifier = AnyNode { pinned_ca_sha256: Some(ca_sha256.to_string()) };
+    let mut config = pgstead_tls::client_builder()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }
@@ -135,7 +132,6 @@ pub fn pinned_client(ca_sha256: &str) -> Result<Arc<ClientConfig>, TlsError> {
 struct AnyNode {
     /// If set, the server must also send the CA with this SHA-256 fingerprint, and have a valid certificate from it.
     pinned_ca_sha256: Option<String>,
-    provider: CryptoProvider,
 }
 
 impl ServerCertVerifier for AnyNode {
@@ -152,7 +148,7 @@ impl ServerCertVerifier for AnyNode {
         let pinned = intermediates.iter().find(|cert| crate::pki::sha256_hex(cert) == *sum);
         let mut roots = RootCertStore::empty();
         roots.add(pinned.ok_or(rustls::CertificateError::UnknownIssuer)?.clone().into_owned())?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&cert, &roots, intermediates, now, algorithms)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -163,7 +159,7 @@ impl ServerCertVerifier for AnyNode {
         cert: &CertificateDer<'_>,
         dss: &rustls::DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        rustls::crypto::verify_tls12_signature(message, cert, dss, &PROVIDER.signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -172,11 +168,11 @@ impl ServerCertVerifier for AnyNode {
         cert: &CertificateDer<'_>,
         dss: &rustls::DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        rustls::crypto::verify_tls13_signature(message, cert, dss, &PROVIDER.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        PROVIDER.signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -185,7 +181,6 @@ impl ServerCertVerifier for AnyNode {
 struct NamesANode {
     /// The names of the deployment's CAs. Without them, browsers and other clients would offer unrelated certificates.
     hints: Vec<DistinguishedName>,
-    provider: CryptoProvider,
 }
 
 impl ClientCertVerifier for NamesANode {
@@ -213,7 +208,7 @@ impl ClientCertVerifier for NamesANode {
         cert: &CertificateDer<'_>,
         dss: &rustls::DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        rustls::crypto::verify_tls12_signature(message, cert, dss, &PROVIDER.signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -222,10 +217,10 @@ impl ClientCertVerifier for NamesANode {
         cert: &CertificateDer<'_>,
         dss: &rustls::DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        rustls::crypto::verify_tls13_signature(message, cert, dss, &PROVIDER.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        PROVIDER.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -12,7 +12,7 @@ use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder, StatusCode};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::{CertificateError, RootCertStore};
 use serde_json::Value;
 use std::error::Error;
 
@@ -185,7 +185,7 @@ async fn client(provider: &Provider) -> Result<Client, String> {
     }
     crate::network::tls::install_provider();
     let mut builder = Client::builder()
-        .tls_backend_preconfigured(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+        .tls_backend_preconfigured(pgstead_tls::client_builder().with_root_certificates(roots).with_no_client_auth())
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("pgstead/", env!("CARGO_PKG_VERSION")));
     // A proxy from the daemon's environment would take loopback for its own.

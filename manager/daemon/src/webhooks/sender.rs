@@ -14,7 +14,7 @@ use pgstead_types::webhooks::recorded::Webhook;
 use pgstead_types::webhooks::url::WebhookUrl;
 use pgstead_types::{Tick, WallTime};
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::{CertificateError, RootCertStore};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl Sender {
 
 fn trusting(roots: RootCertStore) -> TlsConnector {
     crate::network::tls::install_provider();
-    Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()).into()
+    Arc::new(pgstead_tls::client_builder().with_root_certificates(roots).with_no_client_auth()).into()
 }
 
 async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {

@@ -1,9 +1,10 @@
 //! Reads and changes this host's IP addresses, through rtnetlink.
 
 use super::frames::Mac;
-use super::netlink::Netlink;
+use super::netlink::{Netlink, list};
 use futures::TryStreamExt;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::RouteNetlinkMessage::{GetAddress, GetLink, NewAddress, NewLink};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use std::io;
 use std::net::IpAddr;
@@ -41,32 +42,32 @@ impl Kernel {
     }
 
     pub async fn addresses(&self) -> io::Result<Vec<Assigned>> {
-        let messages: Vec<_> = self.handle.address().get().execute().try_collect().await.map_err(Netlink::io_error)?;
-        Ok(messages.into_iter().filter_map(assigned).collect())
+        let all = list(GetAddress(AddressMessage::default())).await?.into_iter();
+        Ok(all.filter_map(|entry| if let NewAddress(message) = entry { assigned(message) } else { None }).collect())
     }
 
     pub async fn device(&self, index: u32) -> io::Result<Device> {
         let found: Vec<_> =
-            self.handle.link().get().match_index(index).execute().try_collect().await.map_err(Netlink::io_error)?;
+            self.handle.link().dump().match_ifindex(index).execute().try_collect().await.map_err(Netlink::io_error)?;
         found.first().map(device).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     pub async fn macs(&self) -> io::Result<Vec<Mac>> {
-        let all: Vec<_> = self.handle.link().get().execute().try_collect().await.map_err(Netlink::io_error)?;
-        Ok(all.iter().filter_map(|link| device(link).mac).collect())
+        let all = list(GetLink(LinkMessage::default())).await?;
+        Ok(all.iter().filter_map(|entry| if let NewLink(link) = entry { device(link).mac } else { None }).collect())
     }
 
     /// Adds the address or renews it. As a /32 or /128 it adds no route, and is not the source of the host's own connections.
     pub async fn renew(&self, device: u32, address: IpAddr) -> io::Result<()> {
-        let mut request = self.handle.address().add(device, address, full_length(address)).replace();
-        let mut lifetime = CacheInfo::default();
+        let mut request = self.handle.address().replace_ip(device, address, full_length(address));
+        let mut lifetime = AddressCacheInfo::default();
         lifetime.ifa_valid = LIFETIME_SECONDS;
         // IPv6 would choose a preferred address of any device as a source.
         lifetime.ifa_preferred = if address.is_ipv4() { LIFETIME_SECONDS } else { 0 };
         let attributes = &mut request.message_mut().attributes;
         attributes.push(AddressAttribute::CacheInfo(lifetime));
         if address.is_ipv6() {
-            attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+            attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute));
         }
         request.execute().await.map_err(Netlink::io_error)
     }
@@ -108,7 +109,7 @@ fn device(link: &LinkMessage) -> Device {
     for attribute in &link.attributes {
         match attribute {
             LinkAttribute::IfName(name) => device.name.clone_from(name),
-            LinkAttribute::Address(bytes) if !flags.intersects(LinkFlags::Noarp | LinkFlags::Loopback) => {
+            LinkAttribute::Address(bytes) if !flags.intersects(LinkFlags::NoArp | LinkFlags::Loopback) => {
                 device.mac = bytes.as_slice().try_into().ok().map(Mac);
             }
             _ => {}

@@ -229,7 +229,7 @@ impl Member {
             port: 1,
             local_address: None,
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = pgstead_tls::PROVIDER.clone();
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -2,7 +2,6 @@
 
 use crate::routing_table::RouteTable;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +33,7 @@ fn hosts_of(table: &RouteTable) -> BTreeSet<&str> {
 }
 
 /// Keeps `hosts` current. It runs no timer while every host is an IP address.
-pub async fn keep_resolved(mut routes: watch::Receiver<Arc<RouteTable>>, hosts: &watch::Sender<Hosts>) -> Infallible {
+pub async fn keep_resolved(mut routes: watch::Receiver<Arc<RouteTable>>, hosts: &watch::Sender<Hosts>) -> ! {
     loop {
         let table = routes.borrow_and_update().clone();
         let wanted = hosts_of(&table);
@@ -57,7 +56,7 @@ pub async fn keep_resolved(mut routes: watch::Receiver<Arc<RouteTable>>, hosts: 
         tokio::select! {
             true = changed => {}
             () = tokio::time::sleep(LOOK_UP_EVERY), if has_names => {}
-            else => return std::future::pending().await,
+            else => std::future::pending().await,
         }
     }
 }

@@ -10,7 +10,6 @@ use crate::routing_table::RouteTable;
 use pgstead_types::network::dns::DnsSeen;
 use pgstead_types::routes::network::RouteNetwork;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -72,7 +71,7 @@ impl DnsServer {
     }
 
     /// Serves while the process is in the stage `Serving`.
-    pub async fn run(&self, mut stage: watch::Receiver<Stage>) -> Infallible {
+    pub async fn run(&self, mut stage: watch::Receiver<Stage>) -> ! {
         let _ = stage.wait_for(|stage| *stage != Stage::Starting).await;
         let retired = async { stage.wait_for(|stage| *stage == Stage::Retired).await.is_ok() };
         tokio::select! {
@@ -83,7 +82,7 @@ impl DnsServer {
         pending().await
     }
 
-    async fn follow_routes(&self) -> Infallible {
+    async fn follow_routes(&self) -> ! {
         let mut routes = self.routes.clone();
         loop {
             let wanted = self.wanted();
@@ -96,8 +95,8 @@ impl DnsServer {
         }
     }
 
-    async fn serve(&self, listen: Option<SocketAddr>) -> Infallible {
-        let Some(listen) = listen else { return pending().await };
+    async fn serve(&self, listen: Option<SocketAddr>) -> ! {
+        let Some(listen) = listen else { pending().await };
         let sockets = self.ensure_bound(listen).await;
         tracing::info!(%listen, "answers DNS queries");
         let hosts = watch::Sender::new(Hosts::default());
@@ -143,12 +142,12 @@ impl DnsServer {
         }
     }
 
-    async fn keep_reported(&self, listen: SocketAddr, mut hosts: watch::Receiver<Hosts>) -> Infallible {
+    async fn keep_reported(&self, listen: SocketAddr, mut hosts: watch::Receiver<Hosts>) -> ! {
         loop {
             let seen = calc_seen(listen, &self.routes.borrow(), &hosts.borrow_and_update());
             self.report(seen);
             if hosts.changed().await.is_err() {
-                return pending().await;
+                pending::<!>().await;
             }
         }
     }

@@ -6,7 +6,6 @@ use crate::addresses::Board;
 use crate::routing_table::RouteTable;
 use pgstead_types::Tick;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +70,7 @@ impl Pace {
     }
 }
 
-pub async fn serve_udp(socket: &UdpSocket, source: &Source) -> Infallible {
+pub async fn serve_udp(socket: &UdpSocket, source: &Source) -> ! {
     let mut pace = Pace::new(DATAGRAMS_PER_WINDOW);
     // The kernel cuts a longer datagram off.
     let mut query = vec![0; PAYLOAD_MAX.into()];
@@ -89,7 +88,7 @@ pub async fn serve_udp(socket: &UdpSocket, source: &Source) -> Infallible {
 }
 
 /// Open connections go on after this future is dropped, so that a handover cuts no query.
-pub async fn serve_tcp(listener: &TcpListener, source: &Source) -> Infallible {
+pub async fn serve_tcp(listener: &TcpListener, source: &Source) -> ! {
     let mut pace = Pace::new(CONNECTIONS_PER_WINDOW);
     let mut open: VecDeque<JoinHandle<io::Result<()>>> = VecDeque::new();
     loop {

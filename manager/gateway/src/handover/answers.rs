@@ -5,7 +5,6 @@ use crate::connections::cancel::SESSION_DEADLINE;
 use crate::processes::{Request, SessionPage, read_message, write_message};
 use crate::protocol::startup::CancelKey;
 use pgstead_types::Tick;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ const PEER_DEADLINE: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Requests that are under way end when this future is dropped.
-pub async fn answer_all(socket: UnixListener, succession: Arc<Succession>) -> Infallible {
+pub async fn answer_all(socket: UnixListener, succession: Arc<Succession>) -> ! {
     let mut answering = JoinSet::new();
     loop {
         tokio::select! {

@@ -62,7 +62,7 @@ impl RateLimit {
         let interval = Duration::from_secs(1) / self.per_second.max(1);
         let end_of_turn = |taken_until| Tick::from_nanos(taken_until).max(now) + interval;
         let wait = |taken_until| end_of_turn(taken_until).since(now + BURST);
-        let taken = self.taken_until_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |taken_until| {
+        let taken = self.taken_until_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, |taken_until| {
             (wait(taken_until) <= wait_max).then(|| end_of_turn(taken_until).as_nanos())
         });
         match taken.map(wait) {

@@ -181,7 +181,7 @@ impl Slot {
     pub fn pin(self) -> Pinned {
         let (pool, most) = (self.pool.clone(), PINNED_PER_SLOT_MAX * self.pool.size.load(Ordering::Relaxed));
         let has_room =
-            pool.pinned.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < most).then_some(count + 1));
+            pool.pinned.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < most).then_some(count + 1));
         Pinned { pool, slot: has_room.is_err().then_some(self) }
     }
 

@@ -1,14 +1,14 @@
-//! The choice of the cryptographic provider for TLS. It stands here and nowhere else.
+//! The cryptographic providers for clients and for members, and random bytes.
 
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::{Arc, LazyLock};
 
-pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
+pub use pgstead_tls::PROVIDER;
 
 /// Offers P-256 first. Postgres before 18 accepts no other curve by default, and a wrong first offer costs each login a round trip.
 pub static MEMBER_PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let kx_groups = vec![ring::kx_group::SECP256R1, ring::kx_group::X25519, ring::kx_group::SECP384R1];
-    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
+    Arc::new(CryptoProvider { kx_groups, ..CryptoProvider::clone(&PROVIDER) })
 });
 
 /// Cryptographically strong random bytes.

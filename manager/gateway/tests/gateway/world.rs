@@ -254,7 +254,7 @@ impl World {
         roots
             .add(rustls::pki_types::CertificateDer::from_pem_slice(self.certificates.ca_pem.as_bytes()).unwrap())
             .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = pgstead_tls::PROVIDER.clone();
         rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

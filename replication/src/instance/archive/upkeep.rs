@@ -144,7 +144,7 @@ fn tend_queue(config: &InstanceConfig, history: &History, known: Option<ArchiveP
         Some(taken) => taken,
         None => {
             let own = progress.complete.timeline == history.timeline;
-            let gap = take_over::queue_segments(config, &earlier, fork, Some(progress).filter(|_| !own))?;
+            let gap = take_over::queue_segments(config, &earlier, fork, (!own).then_some(progress))?;
             // On a full disk, the bound below matters most.
             let unsaved =
                 TakenOver { member: config.incarnation.member, timeline: history.timeline, gap, has_histories: true };

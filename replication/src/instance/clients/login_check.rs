@@ -14,7 +14,6 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
@@ -76,7 +75,7 @@ impl Instance {
         let config = self.config();
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(config.tls.ca_pem.as_bytes()).flatten());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = pgstead_tls::PROVIDER.clone();
         let Ok(builder) = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
         else {
             return LoginResult::Unknown;

@@ -30,7 +30,7 @@ fn shown_by(host: &str, port: u16) -> io::Result<CertificateDer<'static>> {
     if answer != *b"S" {
         return Err(io::Error::other("it offers no TLS"));
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pgstead_tls::PROVIDER.clone();
     let tls = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

@@ -17,7 +17,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
@@ -285,7 +284,7 @@ pub(crate) async fn try_connect_to_source(
     let chain = chain.map_err(|error| bad(error.to_string()))?;
     let key =
         PrivateKeyDer::from_pem_slice(source.key_pem.expose().as_bytes()).map_err(|error| bad(error.to_string()))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pgstead_tls::PROVIDER.clone();
     let tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(chain, key))

@@ -101,7 +101,7 @@ async fn never_answer(listener: TcpListener, counts: Arc<Counts>) {
 }
 
 async fn follow_events(nodes: Nodes, number: usize, counts: Arc<Counts>) {
-    for turn in number.. {
+    for turn in number..usize::MAX {
         // A killed node ends its streams with an error.
         let _ = follow_at(&nodes, turn, &counts).await;
         tokio::time::sleep(SECOND).await;
@@ -123,7 +123,7 @@ async fn follow_at(nodes: &Nodes, turn: usize, counts: &Counts) -> anyhow::Resul
 async fn keep_page_open(nodes: Nodes, number: usize, counts: Arc<Counts>) {
     // People do not open their pages in the same millisecond.
     tokio::time::sleep(SECOND.mul_f64(number as f64 / PAGES as f64)).await;
-    for turn in number.. {
+    for turn in number..usize::MAX {
         let _ = refresh_at(&nodes, turn, &counts).await;
         tokio::time::sleep(SECOND).await;
     }

@@ -6,7 +6,6 @@ use crate::outage::{CLUSTER, PATIENCE};
 use anyhow::Context;
 use pgstead_cluster_tests::Line;
 use pgstead_types::Tick;
-use std::convert::Infallible;
 use std::time::Duration;
 
 const BREAK: Duration = Duration::from_secs(3);
@@ -72,7 +71,7 @@ pub async fn broken_copy(deployment: &Deployment) -> anyhow::Result<Vec<Row>> {
         anyhow::Ok((deployment.wan.bytes('a', 'b') - before) as f64 / 1e6)
     };
     // The copy of 100 MB takes less than a minute, so the breaks come more often than that.
-    let breaks = async || -> Infallible {
+    let breaks = async || -> ! {
         loop {
             let before = deployment.wan.bytes('a', 'b');
             while deployment.wan.bytes('a', 'b') - before < 5_000_000 {

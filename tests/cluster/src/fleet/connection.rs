@@ -10,13 +10,12 @@ use pgstead_api::backend::JoinRequest;
 use pgstead_api::client::Client;
 use pgstead_types::{NodeId, Secret};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-type Body = UnsyncBoxBody<Bytes, Infallible>;
+type Body = UnsyncBoxBody<Bytes, !>;
 
 /// The address of a real daemon.
 #[derive(Clone, Debug)]
@@ -61,7 +60,7 @@ impl Identity {
         roots.add(CertificateDer::from_pem_slice(answer.ca_pem.as_bytes())?)?;
         let chain = [&answer.cert_pem].into_iter().chain(&answer.endorsements);
         let chain = chain.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes())).collect::<Result<_, _>>()?;
-        let mut tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        let mut tls = ClientConfig::builder_with_provider(pgstead_tls::PROVIDER.clone())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;

@@ -24,7 +24,6 @@ use pgstead_drills::until;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{MemberId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -59,7 +58,7 @@ pub struct Fleet {
     pub bed: Testbed,
     keepers: Arc<[Keeper]>,
     identities: Vec<Arc<Identity>>,
-    running: BTreeMap<usize, JoinHandle<Infallible>>,
+    running: BTreeMap<usize, JoinHandle<!>>,
     world: Arc<Mutex<World>>,
     clusters: usize,
     _shared_port: Place,

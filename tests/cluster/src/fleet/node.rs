@@ -21,7 +21,6 @@ use pgstead_types::report::{LeaseSeen, MemberReport, NodeReport};
 use pgstead_types::resources::NodeUsage;
 use pgstead_types::trust::seen::TrustSeen;
 use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -151,7 +150,7 @@ impl Daemon {
     }
 
     /// Dropping the future closes the node's connections.
-    pub async fn run(self: Arc<Self>) -> Infallible {
+    pub async fn run(self: Arc<Self>) -> ! {
         let mut renewing = JoinSet::new();
         renewing.spawn_on(self.clone().keep_renewing(), controller_line::thread());
         tokio::select! {
@@ -160,7 +159,7 @@ impl Daemon {
         }
     }
 
-    async fn keep_renewing(self: Arc<Self>) -> Infallible {
+    async fn keep_renewing(self: Arc<Self>) -> ! {
         let mut requests = JoinSet::new();
         loop {
             while requests.try_join_next().is_some() {}
@@ -187,7 +186,7 @@ impl Daemon {
         *lock(&self.world).grants.entry(self.index).or_default() += 1;
     }
 
-    async fn keep_subscribed(&self) -> Infallible {
+    async fn keep_subscribed(&self) -> ! {
         loop {
             let controller = lock(&self.state).controller.node;
             let mut keepers = self.keepers.to_vec();
@@ -281,7 +280,7 @@ impl Daemon {
         Ok(())
     }
 
-    async fn keep_reporting(self: &Arc<Self>) -> Infallible {
+    async fn keep_reporting(self: &Arc<Self>) -> ! {
         let (mut link, mut tasks) = (None, JoinSet::new());
         loop {
             while tasks.try_join_next().is_some() {}

@@ -6,7 +6,6 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -38,7 +37,7 @@ impl ReportStream {
     pub fn open(mut connection: Connection) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let ((lines, mut unsent), state) = (mpsc::channel::<Bytes>(UNSENT_MAX), Arc::<Mutex<State>>::default());
         let next = move |context: &mut std::task::Context<'_>| {
-            unsent.poll_recv(context).map(|line| line.map(|line| Ok::<_, Infallible>(Frame::data(line))))
+            unsent.poll_recv(context).map(|line| line.map(|line| Ok::<_, !>(Frame::data(line))))
         };
         let (body, shared) = (StreamBody::new(futures::stream::poll_fn(next)).boxed_unsync(), state.clone());
         let reader = async move {

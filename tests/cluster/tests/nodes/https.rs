@@ -41,7 +41,7 @@ impl Dialer {
         for cert in CertificateDer::pem_slice_iter(ca.as_bytes()) {
             roots.add(cert?)?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = pgstead_tls::PROVIDER.clone();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);

@@ -1,8 +1,6 @@
 //! Runs the volume drivers' contract tests against the simulated pool. The volumes' contents are in real directories here, as those tests
 //! expect.
 
-#![expect(clippy::unwrap_used, reason = "a test may end here; clippy only knows that of functions marked as tests")]
-
 #[path = "../../../../volumes/tests/contract/mod.rs"]
 mod contract;
 

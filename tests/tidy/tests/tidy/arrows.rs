@@ -8,6 +8,7 @@ use toml::Value;
 
 const TYPES: &str = "pgstead-types";
 const NOFOLLOW: &str = "pgstead-nofollow";
+const TLS: &str = "pgstead-tls";
 
 /// Every crate of the workspace, and which of our own it may use. `None`: it composes, or it is a test of the whole.
 const ARROWS: &[(&str, Option<&[&str]>)] = &[
@@ -15,20 +16,21 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("manager/core", Some(&[TYPES])),
     ("manager/agent", Some(&[TYPES])),
     ("manager/consensus", Some(&[TYPES, "pgstead-sim-runtime"])),
-    ("manager/gateway", Some(&[TYPES])),
-    ("manager/api", Some(&[TYPES, "pgstead-api-macros"])),
+    ("manager/gateway", Some(&[TYPES, TLS])),
+    ("manager/api", Some(&[TYPES, TLS, "pgstead-api-macros"])),
     ("manager/api/macros", Some(&[])),
     ("manager/console", Some(&["pgstead-api", TYPES])),
     ("manager/cli", Some(&["pgstead-api", TYPES])),
     ("manager/daemon", None),
     ("volumes", Some(&[TYPES, NOFOLLOW, "pgstead-lvm"])),
     ("volumes/lvm", Some(&[TYPES])),
-    ("replication", Some(&[TYPES, NOFOLLOW, "pgstead-proc"])),
+    ("replication", Some(&[TYPES, NOFOLLOW, TLS, "pgstead-proc"])),
     ("replication/proc", Some(&[])),
-    ("backups", Some(&[TYPES, NOFOLLOW])),
+    ("backups", Some(&[TYPES, NOFOLLOW, TLS])),
     ("nofollow", Some(&[])),
-    ("images", Some(&[])),
-    ("drills", Some(&[TYPES, "pgstead-core", "pgstead-api", "pgstead-cli", "pgstead-proc"])),
+    ("tls", Some(&[])),
+    ("images", Some(&[TLS])),
+    ("drills", Some(&[TYPES, TLS, "pgstead-core", "pgstead-api", "pgstead-cli", "pgstead-proc"])),
     ("tests/sim", None),
     ("tests/sim/runtime", Some(&[])),
     ("tests/model", None),

@@ -1,6 +1,6 @@
 //! A disk in memory that can be full, die in the middle of a write, and forget or tear what was not synced.
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -109,27 +109,27 @@ impl State {
 }
 
 impl StorageBackend for Medium {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state().seen.len() as u64)
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.state();
         if state.alive_for == Some(0) {
-            return Err(io::Error::other("the disk is dead"));
+            return Err(io::Error::other("the disk is dead").into());
         }
         let offset = offset as usize;
-        let bytes = state.seen.get(offset..offset + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let bytes = state.seen.get(offset..offset + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(bytes);
         Ok(())
     }
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.state();
         state.check_write()?;
         state.seen.resize(len as usize, 0);
         state.unsynced.push(Change::Length(len as usize));
         Ok(())
     }
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.state();
         state.check_write()?;
         for change in std::mem::take(&mut state.unsynced) {
@@ -140,7 +140,7 @@ impl StorageBackend for Medium {
         }
         Ok(())
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.state();
         state.check_write()?;
         put(&mut state.seen, offset as usize, data);

@@ -7,7 +7,6 @@ use axum::extract::{FromRequestParts, Query};
 use http::request::Parts;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 /// Longer than any name or id.
 const VALUE_CHARS_MAX: usize = 100;
@@ -16,9 +15,9 @@ const VALUE_CHARS_MAX: usize = 100;
 pub(crate) struct Asked(BTreeMap<String, String>);
 
 impl<S: Sync> FromRequestParts<S> for Asked {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         let given: BTreeMap<String, String> = Query::try_from_uri(&parts.uri).map(|query| query.0).unwrap_or_default();
         let tidy = |(name, value): (String, String)| (name, value.trim().chars().take(VALUE_CHARS_MAX).collect());
         Ok(Self(given.into_iter().map(tidy).collect()))

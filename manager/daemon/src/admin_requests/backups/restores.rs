@@ -103,7 +103,7 @@ impl NodeBackend {
         warnings.extend(standby_plan::check_delay(delay, &source_spec, plan.moment)?);
         let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
         warnings.extend(restored_spec::warn_of_absent_settings(&source_spec, &asked));
-        let of_backup = Some(&plan.backup.spec).filter(|_| old_major.is_none());
+        let of_backup = old_major.is_none().then_some(&plan.backup.spec);
         warnings.extend(of_backup.and_then(|of_backup| restored_spec::warn_of_other_image(&record, of_backup, &spec)));
         let (major, processor) = (plan.backup.postgres_major, &plan.backup.processor.clone());
         let placement = PlacementRequest::Restore { of: cluster, major, processor };

@@ -135,7 +135,7 @@ impl Executor<'_> {
     }
 
     /// A failed renewal does not end the copy. `pg_basebackup` fails within half a minute if its source is gone.
-    async fn renew_request(&self, request: &CopyRequest) -> std::convert::Infallible {
+    async fn renew_request(&self, request: &CopyRequest) -> ! {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
             if let Err(why) = self.ask_for_copy(request).await {

@@ -78,7 +78,7 @@ impl Executor<'_> {
         // A fork that was asked to keep the passwords in its snapshot does not apply the record's newer passwords. The exception is a
         // rollback, in which the fork replaces its source cluster.
         let recorded_hold = !keeps_passwords || self.cluster.takes_place.is_some();
-        let recorded = Some(&self.cluster.secrets.roles.known).filter(|_| recorded_hold);
+        let recorded = recorded_hold.then_some(&self.cluster.secrets.roles.known);
         let isolation = Isolation {
             cluster: self.cluster.id,
             owner: self.cluster.spec.owner.clone(),

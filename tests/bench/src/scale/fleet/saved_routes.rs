@@ -1,7 +1,6 @@
 //! Sees when a real gateway has a route. The gateway saves its routes after it has put them in force, so the times are upper bounds.
 
 use pgstead_types::{MemberId, WallTime};
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -24,7 +23,7 @@ impl SavedRoutes {
         Ok(Self { path, file, additions: Vec::new() })
     }
 
-    pub async fn follow(&mut self) -> anyhow::Result<Infallible> {
+    pub async fn follow(&mut self) -> anyhow::Result<!> {
         loop {
             self.look().await?;
         }

@@ -26,7 +26,7 @@ async fn presented(view: &ConnectionView, host: &str, port: u16) -> anyhow::Resu
     ensure!(stream.read_u8().await? == b'S', "{host}:{port} offers no TLS");
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(view.ca_pem.as_bytes())?)?;
-    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = rustls::ClientConfig::builder_with_provider(pgstead_tls::PROVIDER.clone())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

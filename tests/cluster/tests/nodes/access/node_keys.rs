@@ -54,11 +54,10 @@ async fn readyz_on(bed: &Bed, number: usize, day: i64) -> anyhow::Result<u16> {
     let profile = Profile::load(&bed.profile())?;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(profile.ca_pem.as_bytes())?)?;
-    let config =
-        ClientConfig::builder_with_details(Arc::new(rustls::crypto::ring::default_provider()), Arc::new(Day(day)))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+    let config = ClientConfig::builder_with_details(pgstead_tls::PROVIDER.clone(), Arc::new(Day(day)))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let exchange = async {
         let tcp = TcpStream::connect(profile.servers[number - 1].trim_start_matches("https://")).await?;
         let name = ServerName::from(tcp.peer_addr()?.ip());

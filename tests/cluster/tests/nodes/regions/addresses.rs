@@ -206,6 +206,25 @@ fn bird_announces_an_anycast_address_from_exactly_the_healthy_gateways() -> anyh
     })
 }
 
+/// A host of Kubernetes has an address for each service. The kernel lists them in several parts, and marks a list that has changed between two.
+#[test]
+fn a_host_whose_many_other_addresses_keep_changing_holds_a_shared_address() -> anyhow::Result<()> {
+    in_regions("a", async |bed, wan| {
+        bed.create_cluster(&ClusterSpec::named("app")).await?;
+        wan.shell(
+            1,
+            "for n in $(seq 2000); do echo address add 198.18.$((n / 250)).$((n % 250))/32 dev lo; done | ip -batch -",
+        )?;
+        let _changes =
+            wan.spawn(1, &["bash", "-c", "exec ip -batch - < <(yes address replace 198.18.0.1/32 dev lo)"])?;
+        address(&bed, &format!("add db {ANYCAST} --anycast")).await?;
+        ensure!(wan.shell(1, &format!("ip address show to {ANYCAST}"))?.contains(ANYCAST));
+        let log = std::fs::read_to_string(bed.node(1).data_dir().join("gateway/gateway.log"))?;
+        ensure!(!log.contains("the kernel refused a request"), "{log}");
+        Ok(())
+    })
+}
+
 fn the_holder(wan: &Wan) -> anyhow::Result<usize> {
     match holders(wan, FLOATING)[..] {
         [node] => Ok(node),
