@@ -1,6 +1,6 @@
-//! Ends a conditional write at once if an S3 store answers it with 501, as Backblaze B2 does.
+//! Gives a conditional write an error of its own if an S3 store answers it with 501, as Backblaze B2 does.
 //!
-//! `object_store` repeats a request after every status from 500 on, and has no setting for that. So this wraps its HTTP client.
+//! `object_store` reports that answer like any other failure of the store. So this wraps its HTTP client.
 
 use http::StatusCode;
 use http::header::IF_NONE_MATCH;

@@ -22,6 +22,8 @@ pub fn open(location: &Location, bucket: &str, prefix: &str, key: AccessKey<'_>)
     let store = GoogleCloudStorageBuilder::new()
         .with_bucket_name(bucket)
         .with_base_url(&endpoint)
+        // A batch hides the status of each deletion, which tells an append-only bucket from a broken one.
+        .with_disable_bulk_delete(true)
         .with_credentials(Arc::new(keys))
         .with_signing_credentials(Arc::new(no_signer))
         .with_retry(retries())

@@ -113,7 +113,7 @@ mod tests {
     fn ca(name: &str) -> String {
         let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
-        params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
+        params.self_signed(&pgstead_tls::generate_key().unwrap()).unwrap().pem()
     }
 
     fn after(trusted: &[&str], served: &[&str]) -> Option<String> {

@@ -17,7 +17,7 @@ const HOW_TO_NAME: &str = "Name the cluster by its host name, with TLS, or by op
 pub static NAMELESS: LazyLock<Option<Arc<ServerTls>>> = LazyLock::new(|| {
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name.push(rcgen::DnType::CommonName, "pgstead shared port: no cluster has this name");
-    let key = rcgen::KeyPair::generate().ok()?;
+    let key = pgstead_tls::generate_key().ok()?;
     let leaf = Identity::new(&params.self_signed(&key).ok()?.pem(), &Secret::new(key.serialize_pem())).ok()?;
     Some(Arc::new(ServerTls { leaf, own: None, client_ca: None, has_followers: false }))
 });

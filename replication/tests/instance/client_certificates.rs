@@ -19,7 +19,7 @@ fn subject(parts: &[(DnType, &str)]) -> CertificateParams {
 fn node_root() -> Root {
     let mut params = subject(&[(DnType::CommonName, "node")]);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    CertifiedIssuer::self_signed(params, pgstead_tls::generate_key().unwrap()).unwrap()
 }
 
 async fn trust(member: &Member, roots: String) {
@@ -72,7 +72,7 @@ async fn a_certificate_from_the_clusters_ca_stops_streaming_when_only_node_keys_
 
 /// Logs in as the gateways' role with a certificate of this subject, and reads the owner's verifier.
 async fn look_up(member: &Member, root: &Root, parts: &[(DnType, &str)]) -> Result<String, tokio_postgres::Error> {
-    let key = KeyPair::generate().unwrap();
+    let key = pgstead_tls::generate_key().unwrap();
     let cert = subject(parts).signed_by(&key, root).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(member.instance.config().tls.ca_pem.as_bytes()).unwrap()).unwrap();

@@ -178,7 +178,7 @@ async fn a_certificate_that_postgres_refuses_does_not_count_as_loaded() {
     member.instance.init_database(&bootstrap()).await.unwrap();
     member.start().await;
     let mut config = (*member.instance.config()).clone();
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = pgstead_tls::generate_key().unwrap();
     let renewed = rcgen::CertificateParams::new(["localhost".to_string()]).unwrap().self_signed(&key).unwrap();
     // The new certificate does not match the old key, so Postgres keeps presenting the old certificate after a reload.
     config.tls.cert_pem = renewed.pem();

@@ -126,10 +126,10 @@ impl Cluster {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "test cluster CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let issuer = CertifiedIssuer::self_signed(params, pgstead_tls::generate_key().unwrap()).unwrap();
         let mut params = CertificateParams::default();
         params.subject_alt_names.push(SanType::IpAddress(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-        let key = KeyPair::generate().unwrap();
+        let key = pgstead_tls::generate_key().unwrap();
         let server_cert = params.signed_by(&key, &issuer).unwrap().pem();
         let is_isolated = std::env::var("PGSTEAD_TEST_RUNTIME").is_ok_and(|runtime| runtime == "container");
         Self { folder, issuer, server_cert, server_key: key.serialize_pem(), guard, owner, is_isolated }
@@ -214,7 +214,7 @@ impl Cluster {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, format!("{}.e{epoch}", member.incarnation()));
-        let key = KeyPair::generate().unwrap();
+        let key = pgstead_tls::generate_key().unwrap();
         let cert_pem = params.signed_by(&key, &self.issuer).unwrap().pem();
         UpstreamSource {
             of: Upstream::of(leader.incarnation().member, Epoch(epoch)),

@@ -3,7 +3,7 @@
 use crate::command;
 use anyhow::{Context, anyhow};
 use pgstead_drills::until;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -139,7 +139,7 @@ impl Drop for Registry {
 }
 
 fn write_certificates(directory: &Path) -> anyhow::Result<()> {
-    let (ca_key, server_key) = (KeyPair::generate()?, KeyPair::generate()?);
+    let (ca_key, server_key) = (pgstead_tls::generate_key()?, pgstead_tls::generate_key()?);
     let mut ca = CertificateParams::new(Vec::<String>::new())?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(DnType::CommonName, "CA of the test registry");

@@ -17,7 +17,7 @@ pub struct Ca {
 }
 
 pub fn ca() -> Ca {
-    let key = rcgen::KeyPair::generate().expect("the system gives random bytes");
+    let key = pgstead_tls::generate_key().expect("the system gives random bytes");
     let mut params = rcgen::CertificateParams::new(vec![]).expect("no names, no wrong names");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).expect("the key is good");
@@ -26,7 +26,7 @@ pub fn ca() -> Ca {
 
 /// Ends TLS with a certificate for 127.0.0.1.
 pub fn acceptor(ca: &Ca) -> TlsAcceptor {
-    let key = rcgen::KeyPair::generate().expect("the system gives random bytes");
+    let key = pgstead_tls::generate_key().expect("the system gives random bytes");
     let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_string()]).expect("an address is a name");
     let certificate = params.signed_by(&key, &ca.issuer).expect("the key is good");
     let chain = vec![CertificateDer::from(certificate.der().to_vec())];

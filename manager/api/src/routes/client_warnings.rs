@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_certificate_that_is_no_ca_gives_a_warning() {
-        let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate().unwrap());
+        let (mut params, key) = (rcgen::CertificateParams::default(), pgstead_tls::generate_key().unwrap());
         let leaf = params.self_signed(&key).unwrap().pem();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let ca = params.self_signed(&key).unwrap().pem();

@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_clients_certificate_is_no_client_ca() {
-        let key = || rcgen::KeyPair::generate().unwrap();
+        let key = || pgstead_tls::generate_key().unwrap();
         let mut params = rcgen::CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, "etl");
         let issuer = rcgen::Issuer::new(rcgen::CertificateParams::default(), key());

@@ -192,7 +192,7 @@ mod tests {
     /// As `openssl req -x509` makes it: marked as a CA.
     fn self_signed() -> (Certificate, KeyPair) {
         let (mut params, key) =
-            (CertificateParams::new(["reg.test".to_string()]).unwrap(), KeyPair::generate().unwrap());
+            (CertificateParams::new(["reg.test".to_string()]).unwrap(), pgstead_tls::generate_key().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         (params.self_signed(&key).unwrap(), key)
     }

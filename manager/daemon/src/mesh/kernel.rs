@@ -1,8 +1,8 @@
 //! Creates and removes the mesh's device, addresses, rules and routes, through rtnetlink.
 
 use super::setup::{Action, End, Object, Packets, Rule};
-use futures::TryStreamExt;
 use pgstead_gateway::Netlink;
+use rtnetlink::packet_route::RouteNetlinkMessage::{GetRoute, NewRoute};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
 };
@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-/// The kernel answers at once, but rtnetlink drops an answer that it cannot parse.
+/// The kernel answers at once, unless another program holds its lock for the network's configuration.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_PREFIX_LENGTH: u8 = 24;
 
@@ -45,10 +45,11 @@ impl Kernel {
             let is_within = length >= 16 && to.octets()[..2] == network.octets()[..2];
             (is_within && route.header.table == RouteHeader::RT_TABLE_MAIN).then(|| format!("{to}/{length}"))
         };
-        let routes = self.handle.route().dump().match_family(AddressFamily::Inet).execute();
-        let first =
-            |found: Option<String>, route: RouteMessage| std::future::ready(Ok(found.or_else(|| within(&route))));
-        answer(routes.try_fold(None, first)).await
+        let mut request = RouteMessage::default();
+        request.header.address_family = AddressFamily::Inet;
+        let keep = |entry| if let NewRoute(route) = entry { within(&route) } else { None };
+        let found = tokio::time::timeout(ANSWER_TIMEOUT, Netlink::list(GetRoute(request), keep)).await??;
+        Ok(found.into_iter().next())
     }
 
     /// Fails if the kernel has no WireGuard.

@@ -107,7 +107,8 @@ pub fn server(ca_pem: &str, clients: Arc<NodeCertificate>, for_nodes: &Pair) -> 
 pub fn peer_client(own: &Pair) -> Result<Arc<ClientConfig>, TlsError> {
     let (certs, key) = chain(own)?;
     let verifier = AnyNode { pinned_ca_sha256: None };
-    let mut config = pgstead_tls::client_builder()
+    let mut config = ClientConfig::builder_with_provider(pgstead_tls::WITHOUT_P384.clone())
+        .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(certs, key)?;

@@ -7,7 +7,7 @@ use pgstead_types::record::Record;
 use pgstead_types::trust::authority::DEPLOYMENT_CA_PREFIX;
 use pgstead_types::trust::change::TrustChange;
 use pgstead_types::{ClusterId, DeploymentId, Secret, WallTime};
-use rcgen::{BasicConstraints, DnType, IsCa, KeyPair, KeyUsagePurpose};
+use rcgen::{BasicConstraints, DnType, IsCa, KeyUsagePurpose};
 
 const DAY_SECONDS: i64 = 24 * 3600;
 /// A CA is valid from this many days ago, like the certificates that it signs.
@@ -34,7 +34,7 @@ pub fn make_ca_at(common_name: &str, now: WallTime) -> Result<Pair, PkiError> {
     set_dates(&mut params, second - DAYS_BACK * DAY_SECONDS, second + DAYS_AHEAD * DAY_SECONDS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    let key = KeyPair::generate()?;
+    let key = pgstead_tls::generate_key()?;
     let cert = params.self_signed(&key)?;
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }

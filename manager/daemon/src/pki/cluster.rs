@@ -50,7 +50,7 @@ fn server_params(cluster: &str, hosts: &BTreeSet<String>) -> Result<CertificateP
 
 /// Creates the shared server certificate, which all members and gateways present until the cluster's hosts sign their own.
 pub fn make_server(ca: &Pair, cluster: &str, hosts: &BTreeSet<String>) -> Result<Pair, PkiError> {
-    let key = KeyPair::generate()?;
+    let key = pgstead_tls::generate_key()?;
     let cert = server_params(cluster, hosts)?.signed_by(&key, &issuer(&ca.cert_pem, &ca.key_pem)?)?;
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
 }
@@ -91,7 +91,7 @@ impl Leaf {
     /// Signs a leaf for the key of `before`, or for a new key. With the same key, a renewal changes only one of Postgres' files.
     pub fn sign(wanted: &LeafWanted<'_>, before: Option<&Leaf>, now: WallTime) -> Result<Self, PkiError> {
         let kept = before.and_then(|before| KeyPair::from_pem(before.key_pem.expose()).ok());
-        let key = kept.map_or_else(KeyPair::generate, Ok)?;
+        let key = kept.map_or_else(pgstead_tls::generate_key, Ok)?;
         let mut params = server_params(wanted.cluster, &wanted.names)?;
         short_lived(&mut params, now);
         Ok(Self {
@@ -130,7 +130,7 @@ impl<'a> ReplicaSigner<'a> {
 
     /// Creates a key and a replication certificate for one incarnation in one epoch. The leader's `pg_ident.conf` admits it by its subject.
     pub fn make(self, incarnation: Incarnation, epoch: Epoch) -> Result<Pair, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = pgstead_tls::generate_key()?;
         Ok(Pair { cert_pem: self.sign(&key, incarnation, epoch)?, key_pem: Secret::new(key.serialize_pem()) })
     }
 
@@ -182,7 +182,7 @@ pub fn make_gateway_signer(node: &NodeSigner) -> Result<GatewaySigner, PkiError>
         permitted_subtrees: vec![GeneralSubtree::DirectoryName(below)],
         excluded_subtrees: Vec::new(),
     });
-    let key = KeyPair::generate()?;
+    let key = pgstead_tls::generate_key()?;
     let certificate_pem = params.signed_by(&key, node.issuer())?.pem();
     Ok(GatewaySigner { certificate_pem, key_pem: Secret::new(key.serialize_pem()) })
 }
@@ -202,7 +202,7 @@ mod tests {
     fn ca(name: &str) -> Pair {
         let mut params = named(name).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        let key = KeyPair::generate().unwrap();
+        let key = pgstead_tls::generate_key().unwrap();
         Pair { cert_pem: params.self_signed(&key).unwrap().pem(), key_pem: Secret::new(key.serialize_pem()) }
     }
 

@@ -19,7 +19,7 @@ pub enum Lifetime {
 
 /// Creates a node's key.
 pub fn make_key() -> Result<Secret, PkiError> {
-    Ok(Secret::new(KeyPair::generate()?.serialize_pem()))
+    Ok(Secret::new(pgstead_tls::generate_key()?.serialize_pem()))
 }
 
 /// Creates a joining node's certificate signing request. The signer takes only the key from the request, and sets the names itself.

@@ -140,7 +140,7 @@ mod tests {
     fn signed(dates: impl Fn(&mut CertificateParams)) -> rcgen::Certificate {
         let mut params = named("test").unwrap();
         dates(&mut params);
-        params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap()
+        params.self_signed(&pgstead_tls::generate_key().unwrap()).unwrap()
     }
 
     fn seconds(cert: &rcgen::Certificate) -> (i64, i64) {

@@ -1,7 +1,7 @@
 //! Reads and changes this host's IP addresses, through rtnetlink.
 
 use super::frames::Mac;
-use super::netlink::{Netlink, list};
+use super::netlink::Netlink;
 use futures::TryStreamExt;
 use rtnetlink::packet_route::RouteNetlinkMessage::{GetAddress, GetLink, NewAddress, NewLink};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage};
@@ -42,8 +42,8 @@ impl Kernel {
     }
 
     pub async fn addresses(&self) -> io::Result<Vec<Assigned>> {
-        let all = list(GetAddress(AddressMessage::default())).await?.into_iter();
-        Ok(all.filter_map(|entry| if let NewAddress(message) = entry { assigned(message) } else { None }).collect())
+        let keep = |entry| if let NewAddress(message) = entry { assigned(message) } else { None };
+        Netlink::list(GetAddress(AddressMessage::default()), keep).await
     }
 
     pub async fn device(&self, index: u32) -> io::Result<Device> {
@@ -53,8 +53,8 @@ impl Kernel {
     }
 
     pub async fn macs(&self) -> io::Result<Vec<Mac>> {
-        let all = list(GetLink(LinkMessage::default())).await?;
-        Ok(all.iter().filter_map(|entry| if let NewLink(link) = entry { device(link).mac } else { None }).collect())
+        let keep = |entry| if let NewLink(link) = entry { device(&link).mac } else { None };
+        Netlink::list(GetLink(LinkMessage::default()), keep).await
     }
 
     /// Adds the address or renews it. As a /32 or /128 it adds no route, and is not the source of the host's own connections.

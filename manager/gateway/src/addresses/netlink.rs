@@ -23,6 +23,39 @@ impl Netlink {
         Ok(Self { handle, connection: tokio::spawn(async { drop(connection.await) }) })
     }
 
+    /// Returns what `keep` takes from the kernel's list for a request such as `GetAddress`. An entry may be missing if another one has changed meanwhile.
+    ///
+    /// rtnetlink's own `dump` fails in that case. On a host with many addresses, each change of one would then cost a shared address a renewal.
+    pub async fn list<T>(
+        request: RouteNetlinkMessage,
+        keep: impl Fn(RouteNetlinkMessage) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
+        let (connection, handle, _) = proto::new_connection(NETLINK_ROUTE).map_err(io::Error::other)?;
+        let mut request = NetlinkMessage::from(request);
+        request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+        let mut answers = handle.request(request, SocketAddr::new(0, 0)).map_err(io::Error::other)?;
+        let read = async {
+            let mut entries = Vec::new();
+            while let Some(answer) = answers.next().await {
+                match answer.map(|answer| answer.payload) {
+                    Ok(NetlinkPayload::InnerMessage(entry)) => entries.extend(keep(entry)),
+                    Ok(NetlinkPayload::Error(refusal)) => return Err(refusal.to_io()),
+                    Ok(NetlinkPayload::Done(done)) if let Some(code @ ..0) = done.code => {
+                        return Err(io::Error::from_raw_os_error(-code));
+                    }
+                    // One entry of a kind that the library cannot parse must not hide the others.
+                    Ok(_) | Err(NetlinkProtoError::MalformedMessage { .. }) => {}
+                    Err(why) => return Err(io::Error::other(why)),
+                }
+            }
+            Ok(entries)
+        };
+        tokio::select! {
+            entries = read => entries,
+            ended = connection => Err(ended.map_or_else(io::Error::other, |()| io::ErrorKind::UnexpectedEof.into())),
+        }
+    }
+
     /// Keeps the kernel's error number.
     pub fn io_error(error: rtnetlink::Error) -> io::Error {
         match error {
@@ -44,29 +77,4 @@ impl Drop for Netlink {
     fn drop(&mut self) {
         self.connection.abort();
     }
-}
-
-/// Returns the kernel's whole list for a request such as `GetAddress`. An entry may be missing if another one has changed meanwhile.
-///
-/// rtnetlink's own `dump` fails in that case. On a host with many addresses, each change of one would then cost a shared address a renewal.
-pub async fn list(request: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
-    let (connection, handle, _) = proto::new_connection(NETLINK_ROUTE).map_err(io::Error::other)?;
-    let mut request = NetlinkMessage::from(request);
-    request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-    let answers = handle.request(request, SocketAddr::new(0, 0)).map_err(io::Error::other)?;
-    let answers: Vec<_> = tokio::select! {
-        answers = answers.collect() => answers,
-        ended = connection => return Err(ended.map_or_else(io::Error::other, |()| io::ErrorKind::UnexpectedEof.into())),
-    };
-    let mut entries = Vec::new();
-    for answer in answers {
-        match answer.map(|answer| answer.payload) {
-            Ok(NetlinkPayload::InnerMessage(entry)) => entries.push(entry),
-            Ok(NetlinkPayload::Error(refusal)) => return Err(refusal.to_io()),
-            // One device of a kind that the library cannot parse must not hide the others.
-            Ok(_) | Err(NetlinkProtoError::MalformedMessage { .. }) => {}
-            Err(why) => return Err(io::Error::other(why)),
-        }
-    }
-    Ok(entries)
 }

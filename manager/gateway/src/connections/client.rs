@@ -168,9 +168,9 @@ impl<Socket: AsyncRead + AsyncWrite + Unpin> Begun<Socket> {
             return Ok(None);
         }
         let mut hello = Hello::after(&mut self.socket, std::mem::take(&mut self.bytes));
-        let name = tokio::time::timeout(deadline.left(), hello.read_server_name()).await;
+        let offer = tokio::time::timeout(deadline.left(), hello.read_offer()).await;
         self.bytes = hello.into_incoming();
-        Ok(name.map_err(|_| Refused::SlowHandshake)??)
+        Ok(offer.map_err(|_| Refused::SlowHandshake)??.server_name)
     }
 
     /// Only a client without TLS gets the reason, because there has been no handshake.

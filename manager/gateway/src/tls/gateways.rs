@@ -29,7 +29,7 @@ pub async fn connect<Socket: AsyncRead + AsyncWrite + Unpin>(
     own: &Signer,
     root_pem: &str,
 ) -> io::Result<TlsStream<Socket>> {
-    let mut config = ClientConfig::builder_with_provider(PROVIDER.clone())
+    let mut config = ClientConfig::builder_with_provider(pgstead_tls::WITHOUT_P384.clone())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .dangerous()
@@ -46,7 +46,7 @@ pub async fn accept<Socket: AsyncRead + AsyncWrite + Unpin>(
     own: &Signer,
     root_pem: &str,
 ) -> io::Result<TlsStream<Socket>> {
-    let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+    let mut config = ServerConfig::builder_with_provider(pgstead_tls::WITHOUT_P384.clone())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .with_client_cert_verifier(GatewayCheck::new(root_pem)?)
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
     use pgstead_types::Secret;
     use pgstead_types::routes::GatewaySigner;
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, date_time_ymd};
 
     const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
@@ -170,7 +170,7 @@ mod tests {
             (params.is_ca, params.not_after) = (is_ca, date_time_ymd(2001, 1, 1));
             params
         };
-        let (root_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let (root_key, key) = (pgstead_tls::generate_key().unwrap(), pgstead_tls::generate_key().unwrap());
         let root_pem = params(CA).self_signed(&root_key).unwrap().pem();
         let certificate_pem = params(is_ca).signed_by(&key, &Issuer::new(params(CA), root_key)).unwrap().pem();
         (root_pem, Signer::new(&GatewaySigner { certificate_pem, key_pem: Secret::new(key.serialize_pem()) }).unwrap())

@@ -117,7 +117,7 @@ mod tests {
     use std::time::Duration;
 
     fn authority() -> (String, Issuer<'static, KeyPair>) {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let (mut params, key) = (CertificateParams::default(), pgstead_tls::generate_key().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
     }
@@ -131,7 +131,7 @@ mod tests {
             let passes = |issuer: &Issuer<'static, KeyPair>, name: &str| {
                 let mut params = CertificateParams::new(vec![name.to_string()]).unwrap();
                 (params.not_before, params.not_after) = (date_time_ymd(year, 1, 1), date_time_ymd(year, 12, 1));
-                let leaf = params.signed_by(&KeyPair::generate().unwrap(), issuer).unwrap();
+                let leaf = params.signed_by(&pgstead_tls::generate_key().unwrap(), issuer).unwrap();
                 let asked = ServerName::try_from("db1").unwrap();
                 let verify = || check.verify_server_cert(leaf.der(), &[], &asked, &[], in_2027).is_ok();
                 let first = verify();

@@ -46,7 +46,7 @@ impl Signer {
         let certified = read_certified_key(&source.certificate_pem, &source.key_pem)?;
         let signing_key = KeyPair::from_pem(source.key_pem.expose()).map_err(|_| Unusable::Key)?;
         let issuer = Issuer::from_ca_cert_der(certified.end_entity_cert()?, signing_key)?;
-        let key = KeyPair::generate()?;
+        let key = pgstead_tls::generate_key()?;
         let tls_key = PROVIDER.key_provider.load_private_key(PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
         Ok(Self { issuer, chain: certified.cert, key, tls_key, signed: Mutex::default() })
     }

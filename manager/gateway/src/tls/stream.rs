@@ -3,10 +3,11 @@
 use super::handshake_thread;
 use super::records::{Connection, Records, Then};
 use crate::protocol::buffer;
+use pgstead_tls::WITHOUT_P384;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::{Acceptor, UnbufferedServerConnection};
-use rustls::{ClientConfig, CommonState, ServerConfig};
+use rustls::{ClientConfig, CommonState, NamedGroup, ServerConfig};
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -32,6 +33,14 @@ pub struct Hello<Socket = TcpStream> {
     incoming: Vec<u8>,
 }
 
+/// What a client asks for in its ClientHello.
+#[derive(Default)]
+pub struct Offer {
+    pub server_name: Option<String>,
+    /// Whether the client can do without P-384.
+    pub has_fast_curve: bool,
+}
+
 impl<Socket: AsyncRead + AsyncWrite + Unpin> Hello<Socket> {
     pub fn new(socket: Socket) -> Self {
         Self::after(socket, Vec::new())
@@ -47,8 +56,8 @@ impl<Socket: AsyncRead + AsyncWrite + Unpin> Hello<Socket> {
         self.incoming
     }
 
-    /// Reads the ClientHello for the name that the client asks for. A malformed one has no name, and [`Self::accept`] refuses it.
-    pub async fn read_server_name(&mut self) -> io::Result<Option<String>> {
+    /// Reads the ClientHello. A malformed one offers nothing, and [`Self::accept`] refuses it.
+    pub async fn read_offer(&mut self) -> io::Result<Offer> {
         let mut acceptor = Box::new(Acceptor::default());
         let mut fed = 0;
         loop {
@@ -58,9 +67,16 @@ impl<Socket: AsyncRead + AsyncWrite + Unpin> Hello<Socket> {
             }
             fed += acceptor.read_tls(&mut &self.incoming[fed..])?;
             match acceptor.accept() {
-                Ok(Some(accepted)) => return Ok(accepted.client_hello().server_name().map(str::to_owned)),
+                Ok(Some(accepted)) => {
+                    let hello = accepted.client_hello();
+                    let is_fast = |group: &NamedGroup| WITHOUT_P384.kx_groups.iter().any(|own| own.name() == *group);
+                    return Ok(Offer {
+                        server_name: hello.server_name().map(str::to_owned),
+                        has_fast_curve: hello.named_groups().unwrap_or_default().iter().any(is_fast),
+                    });
+                }
                 Ok(None) => {}
-                Err(_) => return Ok(None),
+                Err(_) => return Ok(Offer::default()),
             }
         }
     }

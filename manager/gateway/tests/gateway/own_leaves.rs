@@ -45,7 +45,7 @@ impl Authority {
     }
 
     pub fn sign(&self, params: &CertificateParams) -> Certificates {
-        let key = KeyPair::generate().unwrap();
+        let key = pgstead_tls::generate_key().unwrap();
         let certificate_pem = params.signed_by(&key, &self.issuer).unwrap().pem();
         Certificates { ca_pem: self.pem.clone(), certificate_pem, key_pem: key.serialize_pem() }
     }

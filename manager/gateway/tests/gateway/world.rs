@@ -50,7 +50,7 @@ impl Certificates {
     }
 
     pub fn for_names(names: &[&str]) -> Self {
-        let ca_key = rcgen::KeyPair::generate().unwrap();
+        let ca_key = pgstead_tls::generate_key().unwrap();
         let mut ca = rcgen::CertificateParams::new(Vec::new()).unwrap();
         ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         // Each its own name: a CA of the same name and another key is another failure than an unknown CA.
@@ -59,7 +59,7 @@ impl Certificates {
         ca.distinguished_name.push(rcgen::DnType::CommonName, name);
         let ca_pem = ca.self_signed(&ca_key).unwrap().pem();
         let issuer = rcgen::Issuer::new(ca, ca_key);
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = pgstead_tls::generate_key().unwrap();
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let certificate_pem = rcgen::CertificateParams::new(names).unwrap().signed_by(&key, &issuer).unwrap().pem();
         Self { ca_pem, certificate_pem, key_pem: key.serialize_pem() }

@@ -9,7 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use pgstead_api::backend::JoinRequest;
 use pgstead_api::client::Client;
 use pgstead_types::{NodeId, Secret};
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa};
 use std::sync::Arc;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -33,7 +33,7 @@ pub(super) struct Identity {
 impl Identity {
     /// The node's address is on loopback, and no process listens there.
     pub async fn join(client: &Client, index: usize, zone: &str, port: u16) -> anyhow::Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = pgstead_tls::generate_key()?;
         let mut root = CertificateParams::new(Vec::new())?;
         root.distinguished_name = DistinguishedName::new();
         let id = NodeId::from_uuid(uuid::Uuid::now_v7());

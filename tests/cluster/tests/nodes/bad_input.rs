@@ -188,7 +188,7 @@ async fn strangers(bed: &Bed) -> anyhow::Result<()> {
     ensure!((400..500).contains(&other.status), "a node spoke for another: {other:?}");
     ensure!(bed.client()?.node(&first).await?.name == "n1", "a node was renamed by another");
 
-    let key = rcgen::KeyPair::generate()?;
+    let key = pgstead_tls::generate_key()?;
     let stranger = rcgen::CertificateParams::new(vec![first.clone()])?.self_signed(&key)?;
     let stranger = ClientCertificate { cert_pem: stranger.pem(), key_pem: key.serialize_pem() };
     let answer = send(bed, 1, Some(&stranger), head, about_first.as_bytes()).await;

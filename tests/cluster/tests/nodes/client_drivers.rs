@@ -126,7 +126,7 @@ async fn psql_pgbench_psycopg_and_tokio_postgres_work_on_the_printed_strings() -
 
 /// Checks that `sslmode=verify-full` fails with the wrong CA and with the wrong host name, and that the server refuses bad logins.
 async fn strangers_are_refused(bed: &Bed, strings: &Strings) -> anyhow::Result<()> {
-    let key = rcgen::KeyPair::generate()?;
+    let key = pgstead_tls::generate_key()?;
     let wrong = bed.folder().join("wrong-ca.pem");
     fs::write(&wrong, rcgen::CertificateParams::new(vec!["nobody".to_string()])?.self_signed(&key)?.pem())?;
     let wrong = wrong.display().to_string();

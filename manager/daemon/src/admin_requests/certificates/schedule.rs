@@ -156,7 +156,7 @@ mod tests {
         let mut record = record();
         let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
         (params.not_before, params.not_after) = (rcgen::date_time_ymd(2024, 1, 1), rcgen::date_time_ymd(2124, 1, 1));
-        let old = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem();
+        let old = params.self_signed(&pgstead_tls::generate_key().unwrap()).unwrap().pem();
         record.deployment.as_mut().unwrap().ca_cert_pem = old;
         assert_eq!((due(&record, 0), codes(&record, 0)), (None, vec!["ca_of_older_build".to_string()]));
         record.trust.keys_enforced = false;

@@ -29,11 +29,11 @@ impl Made {
 
     pub fn ca(name: &str, issuer: Option<&Made>) -> Self {
         let as_ca = |params: &mut CertificateParams| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self::new(name, KeyPair::generate().unwrap(), issuer, as_ca)
+        Self::new(name, pgstead_tls::generate_key().unwrap(), issuer, as_ca)
     }
 
     pub fn server(name: &str, issuer: &Made) -> Self {
-        Self::new(name, KeyPair::generate().unwrap(), Some(issuer), |_| {})
+        Self::new(name, pgstead_tls::generate_key().unwrap(), Some(issuer), |_| {})
     }
 }
 
@@ -114,7 +114,7 @@ fn ed25519_and_a_certificate_for_clients_are_refused() {
     assert_eq!(checked(&[&with_key], &with_key.key), Err(Unusable::Edwards));
     let signed = Made::server("db", &Made::new("root", edwards(), None, |_| {}));
     assert_eq!(checked(&[&signed], &signed.key), Err(Unusable::Edwards));
-    let client = Made::new("db", KeyPair::generate().unwrap(), Some(&root), |params| {
+    let client = Made::new("db", pgstead_tls::generate_key().unwrap(), Some(&root), |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     });
     assert_eq!(checked(&[&client], &client.key), Err(Unusable::NotForServers));

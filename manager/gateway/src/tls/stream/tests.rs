@@ -27,7 +27,7 @@ fn configs(version: &'static SupportedProtocolVersion) -> (Arc<ServerConfig>, Ar
 
 async fn accept(socket: DuplexStream, config: Arc<ServerConfig>) -> io::Result<TlsStream<DuplexStream>> {
     let mut hello = Hello::new(socket);
-    assert_eq!(hello.read_server_name().await?.as_deref(), Some(NAME));
+    assert_eq!(hello.read_offer().await?.server_name.as_deref(), Some(NAME));
     hello.accept(config).await
 }
 
@@ -106,7 +106,7 @@ async fn a_client_that_speaks_no_tls_gets_an_alert() {
     let (near, mut far) = duplex(1000);
     far.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
     let mut hello = Hello::new(near);
-    assert_eq!(hello.read_server_name().await.unwrap(), None);
+    assert_eq!(hello.read_offer().await.unwrap().server_name, None);
     assert!(hello.accept(configs(&TLS13).0).await.is_err());
     assert_eq!(far.read_u8().await.unwrap(), 21);
 }

@@ -20,7 +20,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Ok(Self(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?))
+        Ok(Self(CertifiedIssuer::self_signed(params, pgstead_tls::generate_key()?)?))
     }
 
     pub fn pem(&self) -> String {
@@ -31,7 +31,7 @@ impl Authority {
     pub fn issue(&self, folder: &Path, name: &str) -> anyhow::Result<()> {
         let mut params = CertificateParams::new(["127.0.0.1".to_string()])?;
         params.distinguished_name.push(DnType::CommonName, name);
-        let (key, key_file) = (KeyPair::generate()?, folder.join(format!("{name}.key")));
+        let (key, key_file) = (pgstead_tls::generate_key()?, folder.join(format!("{name}.key")));
         std::fs::write(folder.join(format!("{name}.crt")), params.signed_by(&key, &self.0)?.pem())?;
         std::fs::write(&key_file, key.serialize_pem())?;
         Ok(std::fs::set_permissions(key_file, std::fs::Permissions::from_mode(0o600))?)

@@ -128,7 +128,7 @@ async fn check_gateway_cannot_stream(bed: &Bed, view: &ConnectionView) -> anyhow
     let issuer = Issuer::from_ca_cert_pem(&signer.certificate_pem, KeyPair::from_pem(signer.key_pem.expose())?)?;
     // The name constraint refuses the standby's own subject. The other subject passes it, and `pg_ident.conf` refuses that.
     for (organization, refusal) in [(None, "SSL"), (Some("gateway"), "certificate authentication failed")] {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
+        let (mut params, key) = (CertificateParams::default(), pgstead_tls::generate_key()?);
         params.distinguished_name = DistinguishedName::new();
         organization.into_iter().for_each(|name| params.distinguished_name.push(DnType::OrganizationName, name));
         let name = format!("{}_{}.e{epoch}", member.id.simple(), member.incarnation);

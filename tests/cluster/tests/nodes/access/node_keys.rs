@@ -180,7 +180,7 @@ async fn a_host_returns_after_a_year_in_which_the_only_node_that_it_knew_was_rep
 
 /// Asks to join as pgstead 0.2.0 does, without a root.
 async fn refuses_an_older_build(bed: &Bed) -> anyhow::Result<()> {
-    let request = rcgen::CertificateParams::new(Vec::new())?.serialize_request(&rcgen::KeyPair::generate()?)?;
+    let request = rcgen::CertificateParams::new(Vec::new())?.serialize_request(&pgstead_tls::generate_key()?)?;
     let body = json!({ "token": bed.client()?.create_token(None).await?.token, "name": "old", "host": bed.node(2).host,
         "port": 7480, "region": "r", "zone": "z", "postgres_majors": [15], "pools": [], "csr_pem": request.pem()? });
     let head = "POST /v1/join HTTP/1.1\r\nContent-Type: application/json";

@@ -6,7 +6,7 @@ use pgstead_api::client::Profile;
 use pgstead_api::view::ConnectionView;
 use pgstead_cluster_tests::{Said, Setup, Target};
 use pgstead_types::spec::ClusterSpec;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer};
 use std::path::Path;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -21,7 +21,7 @@ struct Issued {
 
 impl Issued {
     fn new(name: &str) -> anyhow::Result<Self> {
-        let (root_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
+        let (root_key, key) = (pgstead_tls::generate_key()?, pgstead_tls::generate_key()?);
         let mut params = CertificateParams::new(Vec::new())?;
         params.distinguished_name.push(DnType::CommonName, format!("corp {}", uuid::Uuid::now_v7()));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

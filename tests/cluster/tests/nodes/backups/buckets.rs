@@ -111,10 +111,10 @@ async fn a_ca_file_trusts_its_own_certificates_and_those_that_they_signed() -> a
     // Build the kind of certificate that `openssl req -x509` makes: a CA certificate that also names the server.
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_string()])?;
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let (ca_key, leaf_key) = (rcgen::KeyPair::generate()?, rcgen::KeyPair::generate()?);
+    let (ca_key, leaf_key) = (pgstead_tls::generate_key()?, pgstead_tls::generate_key()?);
     write(in_bed("ca.crt"), params.self_signed(&ca_key)?.pem())?;
     write(in_bed("ca.key"), ca_key.serialize_pem())?;
-    write(in_bed("other.crt"), params.self_signed(&rcgen::KeyPair::generate()?)?.pem())?;
+    write(in_bed("other.crt"), params.self_signed(&pgstead_tls::generate_key()?)?.pem())?;
     let leaf = rcgen::CertificateParams::new(["127.0.0.1".to_string()])?;
     write(in_bed("leaf.crt"), leaf.signed_by(&leaf_key, &rcgen::Issuer::new(params, ca_key))?.pem())?;
     write(in_bed("leaf.key"), leaf_key.serialize_pem())?;
