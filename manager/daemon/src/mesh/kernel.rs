@@ -101,7 +101,7 @@ impl Kernel {
 
     /// The protocol and the scope are those of `ip route add`. A removal must match them.
     fn route(&self, to: Ipv4Addr, source: Ipv4Addr, table: u32) -> io::Result<RouteMessage> {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(to, 32).pref_source(source);
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static().destination_prefix(to, 32).pref_source(source);
         let route = route.output_interface(self.index()?).table_id(table);
         Ok(route.protocol(RouteProtocol::Boot).scope(RouteScope::Link).build())
     }

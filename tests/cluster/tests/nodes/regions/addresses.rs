@@ -209,7 +209,7 @@ fn bird_announces_an_anycast_address_from_exactly_the_healthy_gateways() -> anyh
 /// A host of Kubernetes has an address for each service. The kernel lists them in several parts, and marks a list that has changed between two.
 #[test]
 fn a_host_whose_many_other_addresses_keep_changing_holds_a_shared_address() -> anyhow::Result<()> {
-    in_regions("a", async |bed, wan| {
+    in_regions("aaa", async |bed, wan| {
         bed.create_cluster(&ClusterSpec::named("app")).await?;
         wan.shell(
             1,
