@@ -215,10 +215,10 @@ fn a_host_whose_many_other_addresses_keep_changing_holds_a_shared_address() -> a
             1,
             "for n in $(seq 2000); do echo address add 198.18.$((n / 250)).$((n % 250))/32 dev lo; done | ip -batch -",
         )?;
-        let _changes =
-            wan.spawn(1, &["bash", "-c", "exec ip -batch - < <(yes address replace 198.18.0.1/32 dev lo)"])?;
+        let changes = "exec ip -batch - < <(yes 'address add 198.19.0.1/32 dev lo\naddress del 198.19.0.1/32 dev lo')";
+        let _changes = wan.spawn(1, &["bash", "-c", changes])?;
         address(&bed, &format!("add db {ANYCAST} --anycast")).await?;
-        ensure!(wan.shell(1, &format!("ip address show to {ANYCAST}"))?.contains(ANYCAST));
+        holders_become(&bed, &wan, ANYCAST, &NODES).await?;
         let log = std::fs::read_to_string(bed.node(1).data_dir().join("gateway/gateway.log"))?;
         ensure!(!log.contains("the kernel refused a request"), "{log}");
         Ok(())
