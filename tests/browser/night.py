@@ -172,9 +172,12 @@ def restore(tab, moment):
 
 
 def log_in_without_a_quorum(browser, urls, token):
-    ask("kill 2")
+    """Kills the controller, which would go on observing without a quorum. Returns the name of the last node."""
+    nodes = json.loads(pgstead("node", "list", "--output", "json"))
+    killed, last = (2, 3) if any(node["controller"] and node["name"] == "n2" for node in nodes) else (3, 2)
+    ask(f"kill {killed}")
     tab = Tab(browser)
-    log_in(tab, urls[2], token)
+    log_in(tab, urls[last - 1], token)
     expect(tab.page.locator("h1")).to_contain_text(re.compile("quorum|unknown", re.I))
     expect(tab.page.locator("main")).to_contain_text("app")
     check(tab, "overview-no-quorum")
@@ -183,6 +186,7 @@ def log_in_without_a_quorum(browser, urls, token):
     # Only the recorded steps and the result of the past failover stay green.
     expect(tab.page.locator("main .good:not(li.done)")).to_have_text([re.compile("None")])
     check(tab, "cluster-no-quorum")
+    return f"n{last}"
 
 
 def main(urls):
@@ -208,9 +212,9 @@ def main(urls):
         look_around(tab)
         watch_a_failover(browser, tab, urls, token)
         restore(tab, moment)
-        log_in_without_a_quorum(browser, urls, token)
+        last = log_in_without_a_quorum(browser, urls, token)
         tab.go("/ui")
-        expect(tab.page.locator("#live")).to_contain_text("from n3")
+        expect(tab.page.locator("#live")).to_contain_text(f"from {last}")
         # A forgotten selection does not keep its text old.
         clock = tab.page.locator("#live time")
         selected = clock.evaluate("time => (getSelection().selectAllChildren(time), time.textContent)")

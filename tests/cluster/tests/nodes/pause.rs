@@ -14,16 +14,6 @@ async fn until_metric(bed: &Bed, node: usize, line: &str) -> anyhow::Result<()> 
     bed.wait_for(&format!("the metrics have {line}"), SOON, found).await
 }
 
-async fn controller(bed: &Bed) -> anyhow::Result<usize> {
-    let find = async || {
-        let status =
-            bed.client().map_err(|error| error.to_string())?.status().await.map_err(|error| error.to_string())?;
-        let node = status.controller.and_then(|named| bed.nodes().iter().find(|node| node.name == named.name));
-        node.map(|node| node.number).ok_or_else(|| "no controller".to_string())
-    };
-    bed.wait_for("a node is the controller", SOON, find).await
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_cluster_keeps_its_leader_until_the_pause_expires() -> anyhow::Result<()> {
     let mut bed = Bed::start_with(Setup { nodes: 3, ..Setup::default() }.with_short_waits()).await?;
@@ -43,7 +33,7 @@ async fn a_paused_cluster_keeps_its_leader_until_the_pause_expires() -> anyhow::
     // Only the deployment's pause is left, and a new controller must keep it.
     bed.run_command("cluster resume app").await?;
     bed.run_command("pause --indefinitely").await?;
-    let old = controller(&bed).await?;
+    let old = bed.controller().await?;
     bed.kill_daemon(old)?;
     bed.start_daemon(old)?;
     bed.wait_reachable(3).await?;

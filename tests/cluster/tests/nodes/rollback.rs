@@ -162,17 +162,9 @@ async fn a_snapshot_stays_known_while_the_controller_moves() -> anyhow::Result<(
             }
         }
     };
-    let controller_but = async |old: usize| {
-        let nodes = client.nodes().await.map_err(|error| error.to_string())?;
-        let name = nodes.into_iter().find(|node| node.controller).map(|node| node.name);
-        let found = bed.nodes().iter().find(|node| Some(&node.name) == name.as_ref() && node.number != old);
-        found.map(|node| node.number).ok_or(format!("it is {name:?}"))
-    };
     let moves = async {
         for _ in 0..3 {
-            let leader = bed.leader_node("app").await?;
-            let controller = bed.wait_for("the controller moves", SOON, async || controller_but(leader).await).await?;
-            bed.lead_from(controller).await?;
+            bed.lead_from(bed.settled_controller().await?).await?;
         }
         Ok(())
     };

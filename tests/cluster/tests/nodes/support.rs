@@ -250,6 +250,28 @@ impl Bed {
         self.wait_for(&format!("node {node} leads"), LATER, leads).await
     }
 
+    /// Waits until a node is the controller, and returns its number. It may be about to hand over: see [`Self::settled_controller`].
+    pub async fn controller(&self) -> anyhow::Result<usize> {
+        self.controller_besides(&[]).await
+    }
+
+    /// Waits until the controller is not on the node that leads `app`. It leaves that node some seconds after the leader is confirmed.
+    pub async fn settled_controller(&self) -> anyhow::Result<usize> {
+        self.controller_besides(&[self.leader_node("app").await?]).await
+    }
+
+    /// Waits until the controller is on none of these nodes, and returns the number of its node.
+    pub async fn controller_besides(&self, unwanted: &[usize]) -> anyhow::Result<usize> {
+        let client = self.client()?;
+        let find = async || {
+            let nodes = client.nodes().await.map_err(|error| error.to_string())?;
+            let name = nodes.iter().find(|node| node.controller).map(|node| &node.name);
+            let number = self.nodes().iter().find(|node| Some(&node.name) == name).map(|node| node.number);
+            number.filter(|number| !unwanted.contains(number)).ok_or_else(|| format!("the controller is {name:?}"))
+        };
+        self.wait_for(&format!("a node other than {unwanted:?} is the controller"), SOON, find).await
+    }
+
     /// Waits until the cluster has the `wanted` health, and returns its view.
     pub async fn health(&self, cluster: &str, wanted: Health) -> anyhow::Result<ClusterView> {
         let client = self.client()?;

@@ -49,14 +49,7 @@ async fn requests_are_audited_and_take_effect_once_while_controllers_die() -> an
     bed.pgstead(&["cluster", "create", "app", "--members", "1"]).await?.output()?;
     let (ci, viewer) = (new_token(&bed, "ci", Role::Owner).await?, new_token(&bed, "dash", Role::Viewer).await?);
     // A controller whose node leads a cluster hands over to another node. Wait for that, so that no request below meets the handover.
-    let (client, leader) = (bed.client()?, bed.leader_node("app").await?);
-    let settled = async || {
-        let nodes = client.nodes().await.map_err(|error| error.to_string())?;
-        let name = nodes.iter().find(|node| node.controller).map(|node| &node.name);
-        let other = bed.others(leader).into_iter().find(|number| Some(&bed.node(*number).name) == name);
-        other.ok_or_else(|| format!("the controller is {name:?}"))
-    };
-    let controller = bed.wait_for("the controller's node leads no cluster", LATER, settled).await?;
+    let controller = bed.settled_controller().await?;
     let [second, last] = bed.others(controller)[..] else { anyhow::bail!("three nodes") };
 
     // These requests are forwarded. A fork proposes from a task of its own.

@@ -153,13 +153,15 @@ async fn a_report_has_no_secret_and_needs_neither_a_quorum_nor_a_daemon() -> any
     ensure!(files["missing.txt"].lines().all(|line| line.starts_with("host/daemon.log")), "{}", files["missing.txt"]);
     bed.expect_refusal("report --save @/healthy.tar.gz", "exists").await?;
 
-    bed.kill_node(2)?;
+    // A controller that loses its quorum goes on observing, so the node that dies must be the controller.
+    let controller = bed.settled_controller().await?;
+    bed.kill_node(controller)?;
     let client = bed.client()?;
     let is_lost = async || match client.status().await {
         Ok(status) if status.observed_at.is_none() => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    bed.wait_for("the quorum is lost", SOON, is_lost).await?;
+    bed.wait_for("no controller answers", SOON, is_lost).await?;
     let files = report(&bed, "no-quorum", &secrets, &state).await?;
     ensure!(files["missing.txt"].contains("no controller answers"), "{}", files["missing.txt"]);
 

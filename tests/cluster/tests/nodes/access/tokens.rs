@@ -61,7 +61,7 @@ async fn a_revocation_ends_open_long_polls_on_every_node_within_a_second() -> an
         polls.push(tokio::spawn(follow(client, after)));
     }
     let admin = bed.client()?;
-    let other = admin.nodes().await?.iter().position(|node| !node.controller).context("a follower")? + 1;
+    let other = bed.others(bed.settled_controller().await?)[0];
     ensure!(run(&bed, "access list").await?.contains("child"));
     // The read is on a follower and just before the revocation, so its event may not be in the record yet.
     let on_other = Profile::load(&bed.profile())?.servers[other - 1].clone();

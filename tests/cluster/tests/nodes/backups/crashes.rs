@@ -161,8 +161,7 @@ async fn a_backup_that_meets_a_switchover_goes_on_and_a_waiting_switchover_can_b
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_goes_on_if_the_former_leader_reports_its_failure_late() -> anyhow::Result<()> {
     let bed = Bed::with_backups(3, "", "").await?;
-    let controller = bed.client()?.nodes().await?.into_iter().find(|node| node.controller).context("no controller")?;
-    let controller = bed.nodes().iter().find(|node| node.name == controller.name).context("it is one of ours")?.number;
+    let controller = bed.settled_controller().await?;
     let (client, leader) = (bed.client_of(controller)?, bed.others(controller)[0]);
     bed.lead_from(leader).await?;
     bed.insert(1).await?;

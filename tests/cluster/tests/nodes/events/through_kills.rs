@@ -60,16 +60,6 @@ async fn reach(followed: &mut watch::Receiver<Followed>, count: usize) -> anyhow
     }
 }
 
-async fn controller(bed: &Bed) -> anyhow::Result<usize> {
-    let client = bed.client()?;
-    let find = async || {
-        let nodes = client.nodes().await.map_err(|error| error.to_string())?;
-        let name = nodes.iter().find(|node| node.controller).map(|node| &node.name);
-        (1..=3).find(|number| Some(&bed.node(*number).name) == name).ok_or_else(|| "no controller".to_string())
-    };
-    bed.wait_for("a node is the controller", SOON, find).await
-}
-
 /// Kills the reader's node and the controller in turn. The first victim stays down for more events than the record holds.
 async fn follow_through_kills(bed: &mut Bed, events: usize, kills: usize) -> anyhow::Result<()> {
     let (sources, mut tasks) =
@@ -84,7 +74,7 @@ async fn follow_through_kills(bed: &mut Bed, events: usize, kills: usize) -> any
     let step = (events - 1100) / kills;
     for round in 0..kills {
         let reader = followed.borrow().node;
-        let victim = if round % 2 == 0 { reader } else { controller(bed).await? };
+        let victim = if round % 2 == 0 { reader } else { bed.controller().await? };
         bed.kill_daemon(victim)?;
         let count = followed.borrow().events.len();
         reach(&mut followed, count + step + if round == 0 { 1100 } else { 0 }).await?;

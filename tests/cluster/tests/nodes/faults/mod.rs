@@ -267,27 +267,15 @@ fn leader_of(bed: &Testbed, view: &ClusterView) -> Option<usize> {
     bed.nodes().iter().find(|node| node.name == member.node.name).map(|node| node.number)
 }
 
-/// Waits until a node leads Raft, and returns its number.
-async fn raft_leader(bed: &Bed) -> anyhow::Result<usize> {
-    let client = bed.client()?;
-    let leads = async || {
-        let nodes = client.nodes().await.map_err(|error| error.to_string())?;
-        let name = nodes.iter().find(|node| node.controller).map(|node| &node.name);
-        let node = bed.nodes().iter().find(|node| Some(&node.name) == name);
-        node.map(|node| node.number).ok_or_else(|| "nobody does".to_string())
-    };
-    bed.wait_for("a node leads Raft", SOON, leads).await
-}
-
 /// Moves the cluster's leader onto the Raft leader's node or away from it, as `together` says. Returns the node of the cluster's leader.
 async fn leader_and_raft(bed: &Bed, together: Together) -> anyhow::Result<usize> {
     // Raft may change its leader at any moment, so check the result and repeat the switchover if needed.
     let arranged = async || {
         let arrange = async {
-            let raft = raft_leader(bed).await?;
+            let raft = bed.controller().await?;
             let wanted = if together == Together::Yes { raft } else { bed.others(raft)[0] };
             bed.lead_from(wanted).await?;
-            anyhow::Ok((wanted, raft_leader(bed).await?))
+            anyhow::Ok((wanted, bed.controller().await?))
         };
         match arrange.await {
             Ok((wanted, raft)) if (raft == wanted) == (together == Together::Yes) => Ok(wanted),

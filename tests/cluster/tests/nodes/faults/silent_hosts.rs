@@ -1,6 +1,6 @@
 //! Tests the inquiry with the patience `fast`, under which it replaces a silent host before the fixed wait has passed.
 
-use super::{LabSetup, Together, in_lab, leader_and_raft, let_it_last, raft_leader};
+use super::{LabSetup, Together, in_lab, leader_and_raft, let_it_last};
 use crate::support::Bed;
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::between;
@@ -45,7 +45,7 @@ fn a_controller_that_is_cut_off_condemns_no_other_host() -> anyhow::Result<()> {
         bed.run_command("patience fast --fixed").await?;
         leader_and_raft(bed, Together::No).await?;
         let_it_last(QUIET).await;
-        let controller = raft_leader(bed).await?;
+        let controller = bed.controller().await?;
         let cut = between(&[controller], &bed.others(controller));
         bed.lab()?.cut(&cut)?;
         let_it_last(Duration::from_millis(1200)).await;

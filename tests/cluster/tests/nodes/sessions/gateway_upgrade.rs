@@ -140,6 +140,13 @@ async fn a_gateway_is_upgraded_twice_and_its_sessions_are_cancelled_listed_and_m
     drop(first);
     wait_until_running(&bed, "gateway", 2).await?;
     wait_for_findings(&bed, &["gateway_retiring"]).await?;
+    // The switchover may have moved the controller to this node, and the controller cannot be removed.
+    if bed.settled_controller().await? == NODE {
+        bed.kill_daemon(NODE)?;
+        bed.controller_besides(&[NODE, bed.leader_node("app").await?]).await?;
+        bed.start_daemon(NODE)?;
+        bed.wait_reachable(3).await?;
+    }
     bed.pgstead(&["node", "remove", "n3"]).await?.output()?;
     wait_until_running(&bed, "gateway", 0).await
 }
