@@ -22,6 +22,11 @@ pub static WITHOUT_P384: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(CryptoProvider { kx_groups: vec![X25519, SECP256R1], ..CryptoProvider::clone(&PROVIDER) })
 });
 
+/// Offers P-256 first. Postgres before 18 accepts no other curve by default, and a wrong first offer costs each login a round trip.
+pub static FOR_POSTGRES: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    Arc::new(CryptoProvider { kx_groups: vec![SECP256R1, X25519, SECP384R1], ..CryptoProvider::clone(&PROVIDER) })
+});
+
 /// Makes a P-256 key. rcgen's default is P-384, which would slow down every handshake for as long as the key lives.
 pub fn generate_key() -> Result<rcgen::KeyPair, rcgen::Error> {
     rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)

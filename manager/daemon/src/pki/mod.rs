@@ -124,6 +124,15 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_cas_servers_and_nodes_use_p256() {
+        let ca = make_ca("test").unwrap();
+        let server = make_server(&ca, "shop", &["db1.example".to_string()].into()).unwrap();
+        for key_pem in [&ca.key_pem, &server.key_pem, &node_leaf::make_key().unwrap()] {
+            assert_eq!(rcgen::KeyPair::from_pem(key_pem.expose()).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
+    }
+
+    #[test]
     fn secrets_differ_and_are_long() {
         let (one, other) = (random_secret(), random_secret());
         assert_ne!(one, other);

@@ -2,7 +2,7 @@
 //! neither a wrong clock nor a dead daemon on the member's host stops logins.
 
 use super::pem::{Unusable, read_roots};
-use super::provider::{MEMBER_PROVIDER, PROVIDER};
+use super::provider::PROVIDER;
 use crate::protocol::wire::ALPN;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -19,7 +19,7 @@ const VERIFIED_MAX: usize = 16;
 /// The configuration has no client certificate.
 pub fn client_config(bundle_pem: &str) -> Result<ClientConfig, Unusable> {
     let check = MemberCheck::new(bundle_pem)?;
-    let mut config = ClientConfig::builder_with_provider(MEMBER_PROVIDER.clone())
+    let mut config = ClientConfig::builder_with_provider(pgstead_tls::FOR_POSTGRES.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(check))
