@@ -128,8 +128,9 @@ check_build() {
 # Debian's own Node.js is too old, so this installs nothing.
 check_node() {
     local version
-    version=$(node --version 2>/dev/null) && has npm && at_least "${version#v}" "$node_wanted" ||
+    version=$(node --version 2>/dev/null) && at_least "${version#v}" "$node_wanted" ||
         fail "these tests need Node.js $node_wanted or newer with npm, and this machine has ${version:-none}; install it from https://nodejs.org"
+    has npm || fail "these tests need npm, and this machine has Node.js $version without it; install npm from https://nodejs.org"
 }
 
 check_postgres() {

@@ -30,7 +30,10 @@ pub async fn show(scene: &mut Scene<'_>, target: &Target, writers: &Writers) -> 
     let after = ask().await?;
     ensure!(after.0 != before.0 && after.1 == before.1, "expected another host and the same tenant, got {after:?}");
     if let Some(error) = writers.last_error() {
-        bail!("a writer got an error at the switchover: {error}");
+        bail!(
+            "a writer got an error at the switchover: {error}. Expected only a short pause. An emulated or overloaded processor \
+             can cause this, so run the demo on a real one that has no other work"
+        );
     }
     let pause_ms = writers.longest_gap(begun).length.as_millis();
     scene.narrator.good(&format!("It is the same connection. The writers waited {pause_ms} ms, and had no error."));
