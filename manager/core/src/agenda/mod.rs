@@ -112,11 +112,12 @@ impl Agenda {
     pub fn on_update(&mut self, node: NodeId, update: ReportUpdate, at: Tick) -> Result<bool, NeedsWholeReport> {
         let was_fresh = self.observed.presence(node, &self.policy) == Presence::Fresh;
         let heard = self.observed.last_heard(node);
+        let started = self.observed.nodes.get(&node).and_then(|seen| seen.report.started_at);
         let Some(applied) = self.observed.receive_update(node, update, at)? else { return Ok(false) };
         self.silences.set(node, at + self.policy.suspicion);
         if let Some(heard) = heard
             && (at.since(heard) >= self.policy.suspicion || self.observed.found_silent.contains_key(&node))
-            && self.observed.nodes.get(&node).is_some_and(|seen| has_only_paused(seen, at.since(heard)))
+            && self.observed.nodes.get(&node).is_some_and(|seen| has_only_paused(seen, started, at.since(heard)))
         {
             self.observed.pauses.insert(node, (heard, at));
         }

@@ -4,7 +4,7 @@ use crate::observed::{Connection, NodeSeen, Observed};
 use crate::timeouts::Policy;
 use pgstead_types::patience::PAUSE_MAX;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::{NodeId, Tick};
+use pgstead_types::{NodeId, Tick, WallTime};
 use std::time::Duration;
 
 /// The policy for one cluster, whose timeouts outlast a pause of its leader's host.
@@ -47,8 +47,11 @@ pub(crate) fn awaited_until(observed: &Observed, policy: &Policy, node: NodeId, 
     (!has_ended && observed.now < until).then_some(until)
 }
 
-/// Whether the node's daemon has run throughout a silence that its newest report has ended.
-pub(crate) fn has_only_paused(seen: &NodeSeen, silence: Duration) -> bool {
-    let runs_since = |(started, now): (pgstead_types::WallTime, _)| started.plus(silence) < now;
-    silence <= PAUSE_MAX && seen.report.started_at.zip(seen.report.trust.clock).is_some_and(runs_since)
+/// Whether the node's daemon has run throughout a silence that its newest report has ended. `started_before` comes from the report
+/// before that silence, which a new controller may lack.
+pub(crate) fn has_only_paused(seen: &NodeSeen, started_before: Option<WallTime>, silence: Duration) -> bool {
+    let Some(started) = seen.report.started_at else { return false };
+    // A report may have waited in the network for the whole silence. Its clock then understates the daemon's age.
+    let is_older = seen.report.trust.clock.is_some_and(|now| started.plus(silence) < now);
+    silence <= PAUSE_MAX && (started_before == Some(started) || is_older)
 }

@@ -71,6 +71,17 @@ fn only_the_silence_of_a_daemon_that_kept_running_is_a_pause() {
 }
 
 #[test]
+fn a_report_that_waited_in_the_network_ends_the_pause_of_a_young_daemon() {
+    let mut fleet = patient(3000);
+    fleet.nodes[0].0.started_at = Some(WallTime(1_800_000_000_000 + fleet.now.as_millis() as i64 - 1000));
+    fleet.report(0);
+    let (heard, delayed) = (fleet.now, fleet.encode(0));
+    fleet.now = fleet.now + Duration::from_secs(5);
+    assert_eq!(fleet.agenda.on_update(node(0), delayed, fleet.now), Ok(true));
+    assert_eq!(fleet.agenda.observed().pauses.get(&node(0)), Some(&(heard, fleet.now)));
+}
+
+#[test]
 fn a_lease_needs_the_revision_at_which_its_node_last_lost_a_leader() {
     let mut fleet = patient(30_000);
     let begin_epoch = |fleet: &mut Fleet, number, revision| {

@@ -78,6 +78,8 @@ async fn on_member(bed: &Bed, node: usize) -> anyhow::Result<Target> {
 fn a_replaced_leader_ends_its_sessions_before_its_lease_and_counts_as_a_false_alarm() -> anyhow::Result<()> {
     in_lab(LabSetup::with_real_timers(), async |bed| {
         let leader = leader_and_raft(bed, Together::No).await?;
+        // A new controller needs one report from before the silence to know that so young a daemon has not restarted.
+        bed.wait_healthy("app", SOON).await?;
         let (others, postmaster) = (bed.others(leader), bed.postmaster("app", leader).await?);
         let reader = session(&on_member(bed, leader).await?).await?;
         bed.lab()?.cut(&between(&[leader], &others))?;
