@@ -97,7 +97,12 @@ fn a_replaced_leader_ends_its_sessions_before_its_lease_and_counts_as_a_false_al
             own.map(|host| host.wait_ms).ok_or(format!("{hosts:?}"))
         };
         ensure!(bed.wait_for("the false alarm is counted", SOON, is_counted).await? == 6000);
-        bed.expect_output("events --after 0 --kinds false_alarm", &["was alive when it was replaced"]).await?;
+        // The asked node lists its own copy of the events, and it may be the one that is still catching up.
+        let is_listed = async || {
+            let events = bed.expect_output("events --after 0 --kinds false_alarm", &["was alive when it was replaced"]);
+            events.await.map_err(|error| error.to_string())
+        };
+        bed.wait_for("the false alarm is listed", SOON, is_listed).await?;
         bed.expect_output("status", &["LONGEST PAUSE"]).await?;
         all_know(bed, &others).await?;
         bed.wait_healthy("app", LATER).await.map(drop)
