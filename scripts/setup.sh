@@ -162,6 +162,7 @@ check_test() {
     has readelf || packages+=(binutils)
     has curl || packages+=(curl)
     has jq || packages+=(jq)
+    has faketime || packages+=(faketime)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
     has slapd || [ -x /usr/sbin/slapd ] || packages+=(slapd)
     has rsyslogd || [ -x /usr/sbin/rsyslogd ] || packages+=(rsyslog)

@@ -15,12 +15,21 @@ const COPY: &str = "restored";
 const PRECISION: Duration = Duration::from_millis(1);
 /// The repository must hold later commits too, or a restore that ignored the moment would pass.
 const BEYOND: Duration = Duration::from_millis(500);
+const CLOCK: &str = "select ceil(extract(epoch from clock_timestamp()) * 1000)::bigint";
 
-/// Postgres runs on this machine, so its commits carry this clock's times.
 pub async fn restore_to_now(site: &Site<'_>) -> anyhow::Result<Restored> {
-    let (after, moment, before) = (Tick::now(), WallTime::now().plus(PRECISION), Tick::now() + 2 * PRECISION);
     let (deployment, api) = (site.deployment, &site.deployment.api);
-    deployment.wait_restorable(moment.plus(BEYOND), STEP_TIME).await?;
+    // Commits carry the times of the leader's clock. In a microVM, that is not this machine's clock.
+    let target = site.target(&deployment.cluster).await?;
+    // A backup's times are its host's. A clock that lags must first pass them, or the moment could lie before the first backup.
+    let catch_up = format!("select pg_sleep_until('{}')", WallTime::now());
+    let read = target.in_a_session(async |client| {
+        client.batch_execute(&catch_up).await?;
+        let (after, row) = (Tick::now(), client.query_one(CLOCK, &[]).await?);
+        Ok((after, WallTime(row.get(0)), Tick::now() + PRECISION))
+    });
+    let (after, moment, before) = read.await.context("the leader's clock cannot be read")?;
+    deployment.wait_restorable(moment.max(WallTime::now()).plus(BEYOND), STEP_TIME).await?;
     let asked = Tick::now();
     let body = RestoreBody { name: Some(COPY.into()), at: Some(moment.to_string()), ..RestoreBody::default() };
     let accepted = api.restore(&deployment.cluster, &body).await?.accepted.context("the restore did not begin")?;

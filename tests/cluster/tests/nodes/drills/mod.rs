@@ -76,7 +76,8 @@ impl Bed {
     async fn drill(&self, line: &str, more: &[&str], status: i32) -> anyhow::Result<Said> {
         let words = self.drill_words(line, more);
         let said = run(Path::new("env"), &words.iter().map(String::as_str).collect::<Vec<_>>(), &[]).await?;
-        ensure!(said.code == Some(status), "{line}: {said:?}\n{}", self.verdict().unwrap_or_default()["findings"]);
+        let verdict = self.verdict().unwrap_or_default();
+        ensure!(said.code == Some(status), "{line}: {said:?}\n{}\n{}", verdict["findings"], verdict["damage"]);
         Ok(said)
     }
 

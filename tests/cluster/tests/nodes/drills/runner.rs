@@ -1,6 +1,6 @@
 //! Tests the drill runner: invalid drill files, the user's `--command`, reports, and cleanup after the runner is killed.
 
-use super::{has_root, measured};
+use super::{ANY_SPEED, has_root, measured};
 use crate::support::{Bed, SOON};
 use anyhow::{Context, Error, ensure};
 use pgstead_cluster_tests::{all_processes, run};
@@ -19,6 +19,19 @@ async fn a_bad_drill_is_refused_before_any_other_runs() -> anyhow::Result<()> {
     let said = bed.drill("host-lost --postgres-bin /nonexistent", &[], 1).await?;
     ensure!(said.stdout.starts_with("ABORTED") && said.stdout.contains("/nonexistent/postgres"), "{said:?}");
     bed.has_nothing_left().map_err(Error::msg)
+}
+
+/// The clock of a microVM is not exactly its host's. Postgres keeps the real clock here, because it does not inherit the environment.
+#[tokio::test]
+async fn a_restore_is_judged_by_the_clock_of_postgres() -> anyhow::Result<()> {
+    for offset in ["+3s", "-3s"] {
+        let bed = Bed::empty().await?;
+        let words = bed.drill_words(&format!("restore-to-moment --short {ANY_SPEED}"), &[]);
+        let shifted = ["--exclude-monotonic", "-f", offset, "env"].into_iter().chain(words.iter().map(String::as_str));
+        let said = run(Path::new("faketime"), &shifted.collect::<Vec<_>>(), &[]).await?;
+        ensure!(said.stdout.starts_with("PASSED"), "{offset}: {said:?}\n{}", bed.verdict()?["damage"]);
+    }
+    Ok(())
 }
 
 #[tokio::test]
