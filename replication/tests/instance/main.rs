@@ -21,6 +21,7 @@ mod logical_slot_copies;
 mod logical_slot_sync;
 mod major_upgrade;
 mod management_sessions;
+mod micro_vm;
 mod other_wal_senders;
 mod pg_dumpall;
 mod queries;

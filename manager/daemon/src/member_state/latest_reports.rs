@@ -63,11 +63,11 @@ impl Reports {
     }
     /// Updates the progress of the member's running step.
     pub fn progress(&self, member: MemberId, percent: u8) {
-        let begun = self.put_at.lock().expect("nothing panics while it holds the times").get(&member).copied();
+        let age_ms = self.age_ms(member);
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
         if let Some(working) = members.get_mut(&member).and_then(|report| report.working.as_mut()) {
             working.percent = Some(percent);
-            working.elapsed_ms = begun.map_or(0, |begun| Tick::now().as_millis().saturating_sub(begun.as_millis()));
+            working.elapsed_ms = age_ms;
         }
     }
     pub fn get(&self, member: MemberId) -> Option<MemberReport> {
@@ -83,6 +83,11 @@ impl Reports {
     pub fn has_lease(&self, member: MemberId) -> bool {
         let members = self.members.lock().expect("nothing panics while it holds the reports");
         members.get(&member).is_some_and(|report| report.lease.is_some())
+    }
+
+    fn age_ms(&self, member: MemberId) -> u64 {
+        let put_at = self.put_at.lock().expect("nothing panics while it holds the times").get(&member).copied();
+        put_at.map_or(0, |put_at| Tick::now().as_millis().saturating_sub(put_at.as_millis()))
     }
 
     fn beside(&self) -> MutexGuard<'_, BTreeMap<MemberId, Beside>> {
@@ -108,6 +113,9 @@ impl Reports {
     }
 
     fn complete(&self, mut report: MemberReport) -> MemberReport {
+        if let Some(stopped) = &mut report.stopped {
+            stopped.ago_ms = stopped.ago_ms.saturating_add(self.age_ms(report.member));
+        }
         let beside = self.beside();
         let Some(Beside { service, expires }) = beside.get(&report.member) else { return report };
         if matches!(report.postgres, PostgresSeen::Down { .. } | PostgresSeen::Starting) {
@@ -173,4 +181,26 @@ fn without_clocks(report: &MemberReport) -> MemberReport {
         refusing.remaining_ms = 0;
     }
     report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::report::{DataSeen, StopSeen};
+
+    #[test]
+    fn the_time_since_a_stop_grows_while_a_step_puts_no_report() {
+        let keys = serde_json::json!({
+            "cluster": uuid::Uuid::nil(), "member": uuid::Uuid::nil(), "volume_present": true, "promised": 3,
+            "data": DataSeen::Partial, "postgres": PostgresSeen::Down { clean: None }, "restarts": 0,
+            "stopped": StopSeen { ago_ms: 8, by_lease: true, signal: None },
+        });
+        let report: MemberReport = serde_json::from_value(keys).unwrap();
+        let (reports, member) = (Reports::default(), report.member);
+        reports.put(report);
+        reports.put_at.lock().unwrap().insert(member, Tick::from_millis(Tick::now().as_millis() - 1000));
+        for sent in [reports.get(member).unwrap(), reports.all().remove(0)] {
+            assert!(sent.stopped.unwrap().ago_ms >= 1008, "{sent:?}");
+        }
+    }
 }

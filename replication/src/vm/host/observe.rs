@@ -69,6 +69,11 @@ impl Machine {
                 Ok(PostgresSeen::Unresponsive { why }) => {
                     return Ok(PostgresSeen::Unresponsive { why: pgstead_types::text::shortened(&why) });
                 }
+                // A killed monitor takes a while to free its memory. Only then does its guard know when and why it has ended.
+                Err(_) if monitor.is_some_and(|it| !it.is_alive()) => {
+                    self.fence().await?;
+                    self.outer.guard_status().await?;
+                }
                 seen => return seen,
             }
         } else if is_guarded && let Ok(PostgresSeen::Down { clean }) = self.look(Ask::Probe).await {
