@@ -15,11 +15,11 @@ const COPY: &str = "restored";
 const PRECISION: Duration = Duration::from_millis(1);
 /// The repository must hold later commits too, or a restore that ignored the moment would pass.
 const BEYOND: Duration = Duration::from_millis(500);
+/// Commits carry the times of the leader's clock. In a microVM, that is not this machine's clock.
 const CLOCK: &str = "select ceil(extract(epoch from clock_timestamp()) * 1000)::bigint";
 
 pub async fn restore_to_now(site: &Site<'_>) -> anyhow::Result<Restored> {
     let (deployment, api) = (site.deployment, &site.deployment.api);
-    // Commits carry the times of the leader's clock. In a microVM, that is not this machine's clock.
     let target = site.target(&deployment.cluster).await?;
     // A backup's times are its host's. A clock that lags must first pass them, or the moment could lie before the first backup.
     let catch_up = format!("select pg_sleep_until('{}')", WallTime::now());
@@ -28,7 +28,8 @@ pub async fn restore_to_now(site: &Site<'_>) -> anyhow::Result<Restored> {
         let (after, row) = (Tick::now(), client.query_one(CLOCK, &[]).await?);
         Ok((after, WallTime(row.get(0)), Tick::now() + PRECISION))
     });
-    let (after, moment, before) = read.await.context("the leader's clock cannot be read")?;
+    let unread = "the leader's clock cannot be read; a restore needs a leader that answers, so look at the nodes' logs";
+    let (after, moment, before) = read.await.context(unread)?;
     deployment.wait_restorable(moment.max(WallTime::now()).plus(BEYOND), STEP_TIME).await?;
     let asked = Tick::now();
     let body = RestoreBody { name: Some(COPY.into()), at: Some(moment.to_string()), ..RestoreBody::default() };
