@@ -35,6 +35,10 @@ if [ "$(cat "$here/installed" 2>/dev/null)" != "$wanted" ]; then
     unpack bookworm postgresql-15
     # The tests must import the built driver, and not its sources.
     rm -rf "$here/apt" "$here/asyncpg/asyncpg" "$here/psycopg3/psycopg"*
+    # node-postgres gives each test 5 s, and one of them sends 5,000 statements. That would test the speed of a debug build.
+    runner=$here/node-postgres/packages/pg/test/suite.js
+    sed -i 's/this.timeout = 5000$/this.timeout = 60000/' "$runner"
+    grep -q 'this.timeout = 60000$' "$runner" || fail "$runner no longer sets a time limit of 5000 ms; adapt tests/suites/run.sh"
     python3 -m venv "$here/python"
     "$here/python/bin/pip" install --quiet --disable-pip-version-check --requirement tests/suites/requirements.txt
     cp tests/suites/package.json "$here/"

@@ -7,11 +7,20 @@ import subprocess
 import sys
 import tempfile
 import xml.etree.ElementTree as xml
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 TEST_SECONDS_MAX = 120
 SWITCH_OVER = Path(__file__).with_name("switch-over.sh")
+# Two transactions at once need two backends. Both clients stay until the input ends, and so a pool keeps its backends.
+KEEP_BACKENDS = """
+const clients = [1, 2].map(() => new (require('./').Client)())
+for (const client of clients) await client.connect().then(() => client.query('BEGIN'))
+for (const client of clients) await client.query('COMMIT')
+process.stdin.resume().on('end', () => process.exit())
+console.log('ready')
+"""
 
 
 @dataclass
@@ -82,6 +91,16 @@ def psycopg(fetched, env):
     return pytest(fetched / "psycopg3", env | {"PSYCOPG_TEST_DSN": f"dbname={env['PGDATABASE']}"}, arguments)
 
 
+@contextlib.contextmanager
+def backends_at_hand(package: Path, env: dict[str, str]) -> Iterator[None]:
+    """While the body runs, a request to a pool need not wait for the login of a new backend."""
+    command = ["node", "-e", f"(async () => {{{KEEP_BACKENDS}}})()"]
+    with subprocess.Popen(command, cwd=package, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as clients:
+        if not clients.stdout or clients.stdout.readline() != b"ready\n":
+            sys.exit("suites: two clients could not run a transaction each; their error is above")
+        yield
+
+
 def node_postgres(fetched, env):
     package = fetched / "node-postgres/packages/pg"
     # The tests of the protocol use no TLS, which only the gateway allows.
@@ -90,8 +109,11 @@ def node_postgres(fetched, env):
     outcomes = {}
     with switchovers_beside(env):
         for file in sorted((package / "test/integration").rglob("*-tests.js")):
-            ended = run(["timeout", str(TEST_SECONDS_MAX), "node", file], package, env)
             name = f"{file.parent.name}/{file.stem}"
+            # This test gives its first query 50 ms, which a login can exceed. The test before it ends backends.
+            is_hurried = name == "connection-pool/idle-timeout-tests"
+            with backends_at_hand(package, env) if is_hurried else contextlib.nullcontext():
+                ended = run(["timeout", str(TEST_SECONDS_MAX), "node", file], package, env)
             outcomes[name] = Outcome("failed" if ended.returncode else "passed", ended.stdout)
     return outcomes
 
