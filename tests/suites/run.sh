@@ -27,6 +27,11 @@ unpack() { # RELEASE PACKAGE
     tar -xf "$here/apt/$2"_*.orig.tar.?z* -C "$here/$2" --strip-components=1 --no-same-owner
 }
 
+lengthen() { # FILE NAME OLD NEW
+    sed -i "s/$2 = $3\$/$2 = $4/" "$here/$1"
+    grep -q "$2 = $4\$" "$here/$1" || fail "$1 no longer has the time limit $2 = $3; adapt tests/suites/run.sh"
+}
+
 wanted=$(cat tests/suites/{requirements.txt,package.json,run.sh} | sha256sum)
 if [ "$(cat "$here/installed" 2>/dev/null)" != "$wanted" ]; then
     echo "suites: fetching them into target/suites"
@@ -35,10 +40,9 @@ if [ "$(cat "$here/installed" 2>/dev/null)" != "$wanted" ]; then
     unpack bookworm postgresql-15
     # The tests must import the built driver, and not its sources.
     rm -rf "$here/apt" "$here/asyncpg/asyncpg" "$here/psycopg3/psycopg"*
-    # node-postgres gives each test 5 s, and one of them sends 5,000 statements. That would test the speed of a debug build.
-    runner=$here/node-postgres/packages/pg/test/suite.js
-    sed -i 's/this.timeout = 5000$/this.timeout = 60000/' "$runner"
-    grep -q 'this.timeout = 60000$' "$runner" || fail "$runner no longer sets a time limit of 5000 ms; adapt tests/suites/run.sh"
+    # These limits would test the speed of a debug build: 5,000 statements in 5 s, and a login in 0.1 s.
+    lengthen node-postgres/packages/pg/test/suite.js this.timeout 5000 60000
+    lengthen asyncpg/tests/test_pool.py POOL_NOMINAL_TIMEOUT 0.1 60
     python3 -m venv "$here/python"
     "$here/python/bin/pip" install --quiet --disable-pip-version-check --requirement tests/suites/requirements.txt
     cp tests/suites/package.json "$here/"
