@@ -88,7 +88,19 @@ impl<'a> Asker<'a> {
                 return read_xml(xml).ok_or(ProbeError::Unknown);
             }
         }
-        let query = own_statement(&sql, &[]).concat();
+        let answer = self.despite_timeout(&sql).await?;
+        if let Some(error) = answer.error() {
+            tracing::debug!(code = error.code(), "a query about a session has failed");
+            return Err(ProbeError::Unknown);
+        }
+        self.way = Way::Statement;
+        let rows = answer.rows().map(|row| read_row((*row.first()?)?)).collect::<Option<_>>();
+        rows.map(with_own_timeout).ok_or(ProbeError::Unknown)
+    }
+
+    /// Runs a query that the session's `statement_timeout` must not end. If that had to be lifted, a row with its value comes first.
+    pub async fn despite_timeout(&mut self, sql: &str) -> Result<Answer, ProbeError> {
+        let query = own_statement(sql, &[]).concat();
         let mut answer = self.in_transaction(&query).await?;
         for _ in 0..LIFTS_MAX {
             if answer.error().is_none_or(|error| error.code() != CANCELLED) {
@@ -97,13 +109,7 @@ impl<'a> Asker<'a> {
             let lift = own_statement(one_line(include_str!("sql/lift_timeout.sql")), &[]).concat();
             answer = self.in_transaction(&[lift.as_slice(), &query].concat()).await?;
         }
-        if let Some(error) = answer.error() {
-            tracing::debug!(code = error.code(), "a query about a session has failed");
-            return Err(ProbeError::Unknown);
-        }
-        self.way = Way::Statement;
-        let rows = answer.rows().map(|row| read_row((*row.first()?)?)).collect::<Option<_>>();
-        rows.map(with_own_timeout).ok_or(ProbeError::Unknown)
+        Ok(answer)
     }
 
     /// Sends these messages in one transaction. The gateway's statement is gone afterwards, even after an error.

@@ -1,6 +1,6 @@
 //! Asks a new backend which role and database its login has reached, for a hash of their default settings, and for login triggers.
 
-use super::ask::{Asker, own_statement};
+use super::ask::Asker;
 use crate::backend::Backend;
 use crate::login::oids::Oids;
 use crate::protocol::wire::Fatal;
@@ -21,9 +21,9 @@ const SQL: &str = "SELECT a.usesysid, a.datid, (\
 /// After an error, the backend must be closed.
 pub async fn read_oids(backend: &mut Backend) -> Result<Oids, Fatal> {
     let mut unseen = Vec::new();
-    let answer = Asker::new(backend, &mut unseen, LIMIT).in_transaction(&own_statement(SQL, &[]).concat()).await;
+    let answer = Asker::new(backend, &mut unseen, LIMIT).despite_timeout(SQL).await;
     let oids = answer.ok().and_then(|answer| {
-        let row = answer.rows().next()?;
+        let row = answer.rows().last()?;
         let text = |at: usize| std::str::from_utf8((*row.get(at)?)?).ok();
         Some(Oids {
             role: text(0)?.parse().ok()?,

@@ -1,6 +1,6 @@
 //! New clients of a warm pool get the present default settings of their role and database.
 
-use super::{PID, client, pooled};
+use super::{PID, client, client_with, failure, pooled, until};
 use crate::world::eventually;
 
 const SHOWN: &str =
@@ -31,4 +31,24 @@ async fn new_clients_get_changed_defaults_and_open_sessions_go_on() {
     let undo = "set transaction read write; alter database postgres reset all; alter role app reset all";
     cluster.postgres.sql(undo).await;
     eventually(undo, async || client(&cluster).await.value(SHOWN).await == "off 0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clients_statement_timeout_does_not_fail_its_login() {
+    // The gateway reads this catalog at a login. The lock stays until that query has outlasted the client's timeout.
+    const HOLD: &str = "do $$ begin
+        lock pg_event_trigger;
+        while clock_timestamp() < now() + '60s' and not exists (select from pg_locks where waitstart < clock_timestamp() - '1s'::interval) loop
+            perform pg_sleep(0.01);
+        end loop;
+    end $$";
+    const HELD: &str = "select count(*) from pg_locks where relation = 'pg_event_trigger'::regclass and mode = 'AccessExclusiveLock' and granted";
+    let cluster = pooled(1, "").await;
+    let log_in = async {
+        until(&cluster, HELD, "1").await;
+        client_with(&cluster, &[("statement_timeout", "500")]).await
+    };
+    let (_, mut hurried) = tokio::join!(cluster.postgres.sql(HOLD), log_in);
+    assert_eq!(hurried.value(SHOWN).await, "off 500ms");
+    assert_eq!(failure(&hurried.query("select pg_sleep(60)").await), "57014");
 }
