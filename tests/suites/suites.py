@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from session_ends import watch_ends
+
 TEST_SECONDS_MAX = 120
 SWITCH_OVER = Path(__file__).with_name("switch-over.sh")
 # Two transactions at once need two backends. Both clients stay until the input ends, and so a pool keeps its backends.
@@ -63,7 +65,8 @@ def pytest(directory, env, arguments):
     with tempfile.TemporaryDirectory() as work, switchovers_beside(env):
         report = f"{work}/report.xml"
         command = [sys.executable, "-m", "pytest", "-q", "-o", f"cache_dir={work}", f"--timeout={TEST_SECONDS_MAX}"]
-        ended = run([*command, f"--junitxml={report}", *arguments], directory, env)
+        env = env | {"PYTHONPATH": str(Path(__file__).parent), "PYTHONDONTWRITEBYTECODE": "1"}
+        ended = run([*command, "-p", "session_ends", f"--junitxml={report}", *arguments], directory, env)
         if ended.returncode > 1:
             sys.exit(f"suites: pytest did not run in {directory}:\n{ended.stdout}")
         cases = list(xml.parse(report).iter("testcase"))
@@ -112,9 +115,10 @@ def node_postgres(fetched, env):
             name = f"{file.parent.name}/{file.stem}"
             # This test gives its first query 50 ms, which a login can exceed. The test before it ends backends.
             is_hurried = name == "connection-pool/idle-timeout-tests"
+            ends = watch_ends()
             with backends_at_hand(package, env) if is_hurried else contextlib.nullcontext():
                 ended = run(["timeout", str(TEST_SECONDS_MAX), "node", file], package, env)
-            outcomes[name] = Outcome("failed" if ended.returncode else "passed", ended.stdout)
+            outcomes[name] = Outcome("failed" if ended.returncode else "passed", ended.stdout + ends())
     return outcomes
 
 
