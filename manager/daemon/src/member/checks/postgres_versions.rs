@@ -12,37 +12,48 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct VersionWatch {
     /// The version of the running server, cached for one generation of the configuration. Every start increases the generation.
-    running: Option<(u64, String)>,
+    running: Cached<u64>,
     /// The installed version, cached for one path and modification time of the `postgres` binary.
-    installed: Option<((PathBuf, Option<SystemTime>), String)>,
-    failed_at: Option<Tick>,
+    installed: Cached<(PathBuf, Option<SystemTime>)>,
 }
 
 impl VersionWatch {
+    /// A binary that does not run says nothing about the running server. The installed version then stays the last one that was read, or
+    /// is taken to be the running one.
     pub async fn look(&mut self, instance: &AnyInstance) -> Option<PostgresVersions> {
+        let running = self.running.get(instance.generation().await, instance.running_version()).await?;
+        let program = instance.server_program();
+        let modified = tokio::fs::metadata(&program).await.and_then(|file| file.modified()).ok();
+        self.installed.get((program, modified), instance.installed_version()).await;
+        let installed = self.installed.last.as_ref().map_or(&running, |(_, version)| version).clone();
+        Some(PostgresVersions { running, installed })
+    }
+}
+
+/// A version that holds as long as its key is the same.
+#[derive(Default)]
+struct Cached<Key> {
+    last: Option<(Key, String)>,
+    failed: Option<(Key, Tick)>,
+}
+
+impl<Key: PartialEq> Cached<Key> {
+    /// After a failure, `read` runs again only for another key, or after [`ASK_AGAIN`].
+    async fn get(&mut self, key: Key, read: impl Future<Output = Result<String, InstanceError>>) -> Option<String> {
+        if let Some((_, version)) = self.last.as_ref().filter(|(of, _)| *of == key) {
+            return Some(version.clone());
+        }
         let now = Tick::now();
-        if self.failed_at.is_some_and(|at| now.since(at) < ASK_AGAIN) {
+        if self.failed.as_ref().is_some_and(|(of, at)| *of == key && now.since(*at) < ASK_AGAIN) {
             return None;
         }
-        let read = self.read(instance).await;
-        self.failed_at = read.is_err().then_some(now);
-        read.inspect_err(|error| tracing::debug!(%error, "cannot read the version of Postgres")).ok()
-    }
-
-    async fn read(&mut self, instance: &AnyInstance) -> Result<PostgresVersions, InstanceError> {
-        let generation = instance.generation().await;
-        let running = match &self.running {
-            Some((of, version)) if *of == generation => version.clone(),
-            _ => instance.running_version().await?,
-        };
-        self.running = Some((generation, running.clone()));
-        let program = instance.server_program();
-        let modified = (program.clone(), tokio::fs::metadata(program).await.and_then(|file| file.modified()).ok());
-        let installed = match &self.installed {
-            Some((of, version)) if *of == modified => version.clone(),
-            _ => instance.installed_version().await?,
-        };
-        self.installed = Some((modified, installed.clone()));
-        Ok(PostgresVersions { running, installed })
+        match read.await {
+            Ok(version) => Some(self.last.insert((key, version)).1.clone()),
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the version of Postgres");
+                self.failed = Some((key, now));
+                None
+            }
+        }
     }
 }

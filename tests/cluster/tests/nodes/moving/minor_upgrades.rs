@@ -4,6 +4,7 @@ use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::fixtures::{Contents, Pinned, awkward};
 use pgstead_cluster_tests::{Setup, packaged_bin, run};
+use pgstead_types::Tick;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -88,6 +89,20 @@ async fn a_version_that_does_not_start_is_taken_back_and_a_good_one_can_be_undon
     let writers = bed.writers().await?;
     bed.expect_output("cluster upgrade app --minor", &["nothing to do"]).await?;
     bed.expect_refusal("cluster upgrade app --minor --undo", "no host has a copy").await?;
+
+    // While a package is unpacked, its program does not run. An upgrade right after that finds all members running.
+    replace_server(&bed, 1, bin, b"#!/bin/sh\nexit 127\n")?;
+    bed.run_upkeep("app", 1, "settings").await?;
+    let checked_at = Tick::now();
+    let reported = async || {
+        let elapsed = Tick::now().since(checked_at);
+        let seen = bed.member_on("app", 1).await.map_err(|error| error.to_string())?.observed;
+        seen.filter(|seen| u128::from(seen.age_ms) < elapsed.as_millis()).ok_or("the report is older".to_string())
+    };
+    let running = bed.wait_for("the host reports after its check", LATER, reported).await?.postgres_running;
+    ensure!(running.as_deref() == Some(old), "the running version is {running:?}, expected {old}");
+    replace_server(&bed, 1, bin, &fs::read(system.join("postgres"))?)?;
+    bed.expect_output("cluster upgrade app --minor", &["nothing to do"]).await?;
 
     let broken = format!(
         "#!/bin/sh\n[ $1 = --version ] && exec echo 'postgres (PostgreSQL) {new}'\necho 'FATAL:  broken build' >&2\nexit 1\n"
