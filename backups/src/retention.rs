@@ -245,8 +245,9 @@ pub(crate) fn expire_from(
     }
     delete(&others)?;
     delete(&ripe)?;
-    let is_listed = |name: &String| catalog.going.values().any(|list| list.at <= now && list.names.contains(name));
-    let names: BTreeSet<String> = unneeded.iter().filter(|name| !is_listed(name)).cloned().collect();
+    let listed: BTreeSet<&String> =
+        catalog.going.values().filter(|list| list.at <= now).flat_map(|list| &list.names).collect();
+    let names: BTreeSet<String> = unneeded.into_iter().filter(|name| !listed.contains(name)).collect();
     if !names.is_empty() {
         archive.put(&format!("going/{}", Uuid::now_v7()), &json(&Noted { at: now, names }))?;
     }

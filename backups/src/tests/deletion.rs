@@ -2,8 +2,12 @@
 
 use super::memory::Fault;
 use super::world::*;
+use crate::catalog::Noted;
+use crate::retention::expire_from;
 use crate::{Progress, Result, expire, merge, publish};
+use pgstead_types::Tick;
 use pgstead_types::backups::Target;
+use std::time::Duration;
 
 pub const DAY_S: i64 = 24 * HOUR_S;
 
@@ -139,4 +143,23 @@ fn a_pack_that_is_put_back_days_later_brings_the_window_back() {
     }
     world.store.objects.lock().unwrap().insert(name, pack);
     assert_eq!(world.catalog().restorable().pop().unwrap().from, first.finished);
+}
+
+/// Each wake of a sleeping cluster adds a list. A walk through the lists for each object would take 5 billion steps here.
+#[test]
+fn retention_is_quick_among_many_lists_and_lists_no_object_twice() {
+    let world = daily_backups(1);
+    let mut catalog = world.catalog();
+    let litter = |number: u32| format!("packs/litter-{number:06}");
+    for number in 0..100_000 {
+        catalog.objects.insert(litter(number), 0);
+        catalog.going.insert(format!("going/{number:06}"), Noted { at: world.now, names: [litter(number)].into() });
+    }
+    catalog.going.remove("going/000007");
+    let (schedule, window) = ("daily keep 1".parse().unwrap(), "1h".parse().unwrap());
+    let begun = Tick::now();
+    expire_from(&world.archive, &catalog, (&schedule, window), world.now, &Progress::default()).unwrap();
+    assert!(Tick::now().since(begun) < Duration::from_secs(15));
+    let listed = world.catalog().going.into_values().flat_map(|list| list.names);
+    assert_eq!(listed.filter(|name| name.contains("litter")).collect::<Vec<_>>(), [litter(7)]);
 }
