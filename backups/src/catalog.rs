@@ -380,7 +380,8 @@ impl Catalog {
         self.going.iter().any(|(name, list)| name.starts_with(REMOVAL_LIST) && !list.names.is_disjoint(&needed))
     }
 
-    pub(crate) fn is_going(&self, name: &str) -> bool {
-        self.going.values().any(|list| list.names.contains(name))
+    /// The objects that any list of deletions names. Each wake of a sleeping cluster adds a list, so call this outside of loops.
+    pub(crate) fn going_names(&self) -> BTreeSet<&String> {
+        self.going.values().flat_map(|list| &list.names).collect()
     }
 }

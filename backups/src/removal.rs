@@ -53,7 +53,8 @@ pub fn plan_removal(catalog: &Catalog, selection: &Selection) -> Result<Removal>
     let mut after = calc_without(catalog, &names);
     let restorable = after.restorable();
     // Retention may be deleting a listed backup right now, because it counts on one that is removed here.
-    after.backups.retain(|backup| !catalog.is_going(&Manifest::name(backup.manifest.id)));
+    let going = catalog.going_names();
+    after.backups.retain(|backup| !going.contains(&Manifest::name(backup.manifest.id)));
     let reach = |of: &Catalog| of.good().next_back().and_then(|newest| of.run_of(newest)).map(|run| run.to);
     let takes_last = catalog.good().any(|backup| names.contains(&Manifest::name(backup.id)))
         && (reach(&after) < reach(catalog) || (catalog.current().is_some() && after.current().is_none()));
@@ -150,7 +151,8 @@ fn calc_named(catalog: &Catalog, ids: &BTreeSet<BackupId>) -> Result<BTreeSet<St
 /// A pack that no manifest and no list names may belong to a backup that is being taken. Retention deletes it a day later.
 fn calc_expired(catalog: &Catalog, mut unneeded: BTreeSet<String>) -> BTreeSet<String> {
     let published = packs_of(catalog.backups.iter().map(|backup| &backup.manifest));
-    unneeded.retain(|name| !name.starts_with("packs/") || published.contains(name) || catalog.is_going(name));
+    let going = catalog.going_names();
+    unneeded.retain(|name| !name.starts_with("packs/") || published.contains(name) || going.contains(name));
     unneeded
 }
 

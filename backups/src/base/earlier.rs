@@ -52,11 +52,12 @@ impl Earlier {
         for frame in earlier.slices.values().flat_map(Slice::frames) {
             *used.entry(frame.pack).or_default() += frame.to - frame.from;
         }
+        let going = catalog.going_names();
         // A few pages that never change must not keep a whole pack for ever.
         earlier.packs.retain(|id, size| {
             used.get(id).is_some_and(|used| used * 4 >= size.0)
                 && catalog.has_pack(*id, *size)
-                && !catalog.is_going(&id.name())
+                && !going.contains(&id.name())
         });
         Ok(earlier)
     }

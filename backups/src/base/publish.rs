@@ -9,7 +9,8 @@ use crate::work::each;
 /// Returns the catalog with the new backup in it.
 pub fn publish(archive: &Archive, manifest: &Manifest) -> Result<Catalog> {
     let judge = |catalog: &Catalog| {
-        let is_going = manifest.contents.packs.keys().any(|pack| catalog.is_going(&pack.name()));
+        let going = catalog.going_names();
+        let is_going = manifest.contents.packs.keys().any(|pack| going.contains(&pack.name()));
         match catalog.flaw(manifest).or(is_going.then(|| "retention is deleting a pack of it".to_string())) {
             Some(why) => Err(Error::Refused(format!("the backup is not complete: {why}; take another one"))),
             None => Ok(()),

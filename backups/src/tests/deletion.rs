@@ -2,9 +2,9 @@
 
 use super::memory::Fault;
 use super::world::*;
-use crate::catalog::Noted;
+use crate::catalog::{Catalog, Noted};
 use crate::retention::expire_from;
-use crate::{Progress, Result, expire, merge, publish};
+use crate::{Progress, Result, Selection, expire, merge, plan_removal, publish};
 use pgstead_types::Tick;
 use pgstead_types::backups::Target;
 use std::time::Duration;
@@ -145,17 +145,39 @@ fn a_pack_that_is_put_back_days_later_brings_the_window_back() {
     assert_eq!(world.catalog().restorable().pop().unwrap().from, first.finished);
 }
 
+fn litter(number: u32) -> String {
+    format!("packs/litter-{number:06}")
+}
+
 /// Each wake of a sleeping cluster adds a list. A walk through the lists for each object would take 5 billion steps here.
-#[test]
-fn retention_is_quick_among_many_lists_and_lists_no_object_twice() {
-    let world = daily_backups(1);
+fn many_lists_that_miss_litter_seven(world: &World) -> Catalog {
     let mut catalog = world.catalog();
-    let litter = |number: u32| format!("packs/litter-{number:06}");
     for number in 0..100_000 {
         catalog.objects.insert(litter(number), 0);
         catalog.going.insert(format!("going/{number:06}"), Noted { at: world.now, names: [litter(number)].into() });
     }
     catalog.going.remove("going/000007");
+    catalog
+}
+
+#[test]
+fn removal_is_planned_quickly_among_many_lists_and_spares_an_unlisted_pack() {
+    let world = daily_backups(1);
+    let mut catalog = many_lists_that_miss_litter_seven(&world);
+    catalog.objects.extend([(litter(6), 1), (litter(7), 10)]);
+    let (schedule, window) = ("daily keep 1".parse().unwrap(), "1h".parse().unwrap());
+    let expired = Selection::Expired { schedule, window, now: world.now };
+    let without_litter = plan_removal(&world.catalog(), &expired).unwrap().size;
+    let begun = Tick::now();
+    let removal = plan_removal(&catalog, &expired).unwrap();
+    assert!(Tick::now().since(begun) < Duration::from_secs(15));
+    assert_eq!(removal.size.0, without_litter.0 + 1);
+}
+
+#[test]
+fn retention_is_quick_among_many_lists_and_lists_no_object_twice() {
+    let world = daily_backups(1);
+    let catalog = many_lists_that_miss_litter_seven(&world);
     let (schedule, window) = ("daily keep 1".parse().unwrap(), "1h".parse().unwrap());
     let begun = Tick::now();
     expire_from(&world.archive, &catalog, (&schedule, window), world.now, &Progress::default()).unwrap();
